@@ -147,6 +147,17 @@ async def fetch_published_range(app: "faust.App", merges: Sequence[MergeOutputs]
     return RowTimeRange(max(span.since_ms for span in spans), min(span.end_ms for span in spans))
 
 
+async def find_stopped_groups(app: "faust.App", merges: Sequence[MergeOutputs], end_ms: int) -> list[str]:
+    """Return the groups that have no worker, although their inputs are final beyond `end_ms`. Raises SourceError."""
+    stopped: list[str] = []
+    async with Topics(get_brokers(app)) as topics:
+        for one in merges:
+            group = get_group_id(app, one.plan.topics)
+            if not await topics.has_members(group) and await fetch_final_end_ms(app, [one]) > end_ms:
+                stopped.append(group)
+    return stopped
+
+
 async def check_streams(app: "faust.App", merges: Sequence[MergeOutputs]) -> None:
     """Raise SourceError unless all merged topics exist and commit watermarks.
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import shlex
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -93,13 +93,14 @@ def backfill(  # noqa: PLR0913 - one parameter per option
 )
 @until_option
 @click.option("--json", "is_json", is_flag=True, help="Print JSON instead of a table.")
+@click.option("--require-rows", "requires_rows", is_flag=True, help="Exit with 3 if an output has no rows to compare.")
 @zone_option
-def verify(app: str, since: str | None, until: str | None, *, is_json: bool) -> int:
+def verify(app: str, since: str | None, until: str | None, *, is_json: bool, requires_rows: bool) -> int:
     """Recompute an app's final rows and compare them with its output topics. Exit with 3 if any differ."""
-    return _compare(app, since, until, is_json=is_json)
+    return _compare(app, since, until, is_json=is_json, requires_rows=requires_rows)
 
 
-def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -> int:
+def _compare(app: str, since: str | None, until: str | None, *, is_json: bool, requires_rows: bool = False) -> int:
     from cep.model.events import NEVER_MS
     from cep.runtime.verify import TOPIC_SINK_PREFIX
 
@@ -113,8 +114,10 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
             " `timesplit cep backfill` to print them."
         )
     skipped_sinks = [sink for sink in sinks if not sink.startswith(TOPIC_SINK_PREFIX) and sink != AGENT_SINK]
+    stopped: list[str] = []
     with translate_errors(found):
-        span, topics, omitted = asyncio.run(_compare_topics(found, merges, *times))
+        span, topics, omitted = asyncio.run(_compare_topics(found, merges, *times, stopped.extend))
+    empty = [one.topic for one in topics if not one.agree_count and one.is_correct]
     rows = [
         {
             "topic": one.topic,
@@ -136,6 +139,8 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
                 "until_ms": span.end_ms,
                 "topics": topic_reports,
                 "not_compared": skipped_sinks,
+                "without_rows": empty,
+                "stopped_groups": stopped,
                 "late_events": {one.topic: one.within_count + one.earlier_count for one in omitted},
             }
         )
@@ -149,15 +154,19 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
                 click.echo(f"{one.topic}: Rows are duplicated, although the app is configured to publish exactly once.")
         for sink in skipped_sinks:
             click.echo(f"Not compared: {sink}")
-    for one in topics:
-        if not one.agree_count and one.is_correct:
+        for group in stopped:
             _warn(
-                f"Nothing was compared for {one.topic}. Only rows that the app has committed since its latest change"
-                " can be verified, and the range has none. If you expect rows, check that a worker is running."
+                f"No worker of {group} is running, so nothing was compared for the final events after this range."
+                " Start a worker, and verify again."
             )
+    for topic in empty:
+        _warn(
+            f"Nothing was compared for {topic}. Only rows that the app has committed since its latest change can be"
+            " verified, and the range has none. If you expect rows, check that a worker is running."
+        )
     # Unless the user chose the start, the suggested backfill also covers the late events before the latest change.
     _warn_of_late_events([app], span._replace(since_ms=NEVER_MS) if since is None else span, omitted)
-    return 0 if all(one.is_correct for one in topics) else EXIT_DATA
+    return 0 if all(one.is_correct for one in topics) and not (requires_rows and empty) else EXIT_DATA
 
 
 def _describe_compared_range(span: "RowTimeRange") -> str:
@@ -176,13 +185,18 @@ def _iter_mismatches(topic: "TopicComparison") -> Iterator[tuple[str, Sequence[s
 
 
 async def _compare_topics(
-    app: "faust.App", merges: "Sequence[MergeOutputs]", since_ms: int | None, end_ms: int | None
+    app: "faust.App",
+    merges: "Sequence[MergeOutputs]",
+    since_ms: int | None,
+    end_ms: int | None,
+    on_stopped: Callable[[list[str]], None],
 ) -> "tuple[RowTimeRange, list[TopicComparison], list[LateEventCount]]":
     from cep.runtime.recompute import RowTimeRange
     from cep.runtime.verify import (
         check_streams,
         count_late_events,
         fetch_published_range,
+        find_stopped_groups,
         select_published,
         verify_outputs,
     )
@@ -201,6 +215,8 @@ async def _compare_topics(
         raise TimesplitError(f"--until is too early. The app's rows begin at {format_timestamp(published.since_ms)}.")
     begin_ms = published.since_ms if since_ms is None else max(since_ms, published.since_ms)
     span = RowTimeRange(begin_ms, published.end_ms if end_ms is None else end_ms)
+    if end_ms is None:
+        on_stopped(await find_stopped_groups(app, [one for one in merges if one.outputs], published.end_ms))
     topics = await verify_outputs(app, merges, span, _warn)
     return span, topics, await count_late_events(app, select_published(merges), span)
 

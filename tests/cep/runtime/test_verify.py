@@ -1,5 +1,6 @@
 """`timesplit cep verify` and `backfill` recompute rows from history and compare them with the published rows."""
 
+import asyncio
 import json
 import sys
 from collections.abc import Iterator
@@ -18,11 +19,13 @@ from cep.model.events import NEVER_MS
 from cep.runtime.recompute import RowTimeRange
 from cep.runtime.runner import get_merge_outputs
 from cep.runtime.verify import LateEventCount, TopicComparison, fetch_final_end_ms
+from tests.support.polling import until_true
 from tests.support.server_process import NodeProcess
 from tests.support.tiers import sampled
 from timesplit.commands.cep import command
 from timesplit.errors import TimesplitError
 
+from . import test_resume
 from .test_app import T0, WINDOW_MS, brute_force, create_topic, produce, rows, worker
 
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(300)]
@@ -167,3 +170,38 @@ def test_verify_reports_its_range_and_suggests_one_with_the_late_events(tmp_path
     assert (found.return_value, "Nothing was compared" in found.stderr) == (0, not count)
     assert shown in found.stdout
     assert "--since 1970-01-01T00:00:01Z" in found.stderr
+    found = run_cep_command("verify", str(APP), "--require-rows", "--json")
+    assert (found.return_value, json.loads(found.stdout)["without_rows"]) == ((0, []) if count else (3, ["out"]))
+
+
+async def test_verify_reports_a_stopped_worker_and_that_it_compared_nothing(node, tmp_path, monkeypatch) -> None:
+    def run_worker():
+        windows = cep.merge(test_resume.make_app(node, "halted"), "halted").group_by("g").tumbling("10s")
+        counts = windows.agg(cep.count(), cep.sum("x"), cep.ohlc("x")).final()
+        counts.to("halted-out")
+        return test_resume.run_worker(counts)
+
+    async def verify(*options: str) -> Result:
+        return await asyncio.to_thread(run_cep_command, "verify", str(APP), *options)
+
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    environment = {"APP": "halted", "BROKER": node.kafka, "TOPICS": "halted", "WATERMARKS": "committed"}
+    for variable, value in (environment | {"DATADIR": str(tmp_path)}).items():
+        monkeypatch.setenv(variable, value)
+    create_topic(node, "halted")
+    await test_resume.produce(node, "halted", [1])
+    async with run_worker() as runner:
+        await until_true(lambda: any(task.pipeline.emitted_ms > T0 for task in runner._active_tasks or ()))
+    await test_resume.produce(node, "halted", [25])
+
+    found = await verify()
+    assert found.return_value == 0
+    assert "No worker of halted-cep-halted" in found.stderr
+    assert "Nothing was compared for halted-out" in found.stderr
+    found = await verify("--require-rows", "--json")
+    assert (found.return_value, json.loads(found.stdout)["stopped_groups"]) == (3, ["halted-cep-halted"])
+    async with run_worker() as runner:
+        await test_resume.rows(node, runner, "halted-out", 1)
+    found = await verify("--require-rows")
+    assert found.return_value == 0
+    assert "was compared" not in found.stderr
