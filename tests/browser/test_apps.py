@@ -138,6 +138,21 @@ def test_a_stopped_app_is_distinguished_from_an_unresponsive_one(screen: Page) -
     )
 
 
+def test_a_stalled_app_is_shown_with_the_reason(screen: Page, reported: NodeProcess) -> None:
+    def report_stall(reason: str | None) -> None:
+        record = {"key": "candles-cep/stall", "value": {"group": "candles-cep", "stall_reason": reason}}
+        reported.post_json("/api/v1/topics/timesplit.apps/records", {"records": [record]})
+
+    report_stall("A function hangs.")
+    try:
+        expect(screen.locator("#own .state")).to_have_text("stalled")
+        expect(screen.locator("#own .warning")).to_contain_text("A function hangs.")
+        expect(screen.locator("#apps button small").nth(1)).to_have_text("stalled")
+    finally:
+        report_stall(None)
+    expect(screen.locator("#own .state")).to_have_text("running on worker-a")
+
+
 def test_an_app_without_final_results_has_no_chart(screen: Page) -> None:
     choose(screen, "fresh")
     expect(screen.locator("#own")).to_contain_text("nothing is final yet")

@@ -1,4 +1,4 @@
-"""GET /apps: lists `cep` apps as running, stopped or unresponsive, from the reports that they write to a topic."""
+"""GET /apps: lists `cep` apps with their state and any stall, from the reports that they write to a topic."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -32,63 +32,83 @@ OVERLAP_MS: Final = 10_000
 MISSED_REPORTS_MAX: Final = 3
 DEFAULT_INTERVAL_MS: Final = 10_000
 
+Reports = dict[tuple[str, bool], dict[str, object]]
+"""Reports by their consumer group, and by whether they are stall reports."""
+
 
 @dataclass(slots=True)
 class _ReportCache:
-    """The newest report of each app by consumer group, and the timestamp up to which the topic has been read."""
+    """The newest status report and stall report of each group, and the timestamp up to which the topic was read."""
 
     topic_id: object = None
     read_to_ms: int = 0
-    reports: dict[str, dict[str, object]] = field(default_factory=dict[str, dict[str, object]])
+    reports: Reports = field(default_factory=Reports)
 
 
 class AppEndpoints:
-    """Serves the list of apps. Each request reads only the reports since the previous one, and at most one day."""
-
     def __init__(self, node: NodeApi, admission: Admission, now_ms: Callable[[], int]) -> None:
         self._node = node
         self._admission = admission
-        self._now_ms = now_ms
-        self._cache = _ReportCache()
+        self._reader = AppReportReader(node, now_ms)
 
     @ApiRoute("GET /apps", "`Read` topic `timesplit.apps`", AppsAnswer, other_statuses=(307, 504))
     async def list_apps(self, request: Request) -> Response:
         """List cep apps with their latest status reports."""
         self._node.access.require_allowed(get_requester(request), Operation.READ, ResourceType.TOPIC, TOPIC)
+        ticket = self._admission.admit_query()
+        try:
+            return Response(orjson.dumps({"apps": await self._reader.read_apps()}), media_type="application/json")
+        finally:
+            ticket.close()
+
+
+class AppReportReader:
+    """Lists the apps. Each call reads only the reports since the previous one, and at most one day."""
+
+    def __init__(self, node: NodeApi, now_ms: Callable[[], int]) -> None:
+        self._node = node
+        self._now_ms = now_ms
+        self._cache = _ReportCache()
+
+    async def read_apps(self) -> list[dict[str, object]]:
         now_ms = self._now_ms()
         try:
             topic_id = self._node.topics.get(TOPIC).topic_id
         except UnknownTopicError:
-            return _apps_response([])
+            return []
         cache = self._cache if self._cache.topic_id == topic_id else _ReportCache(topic_id)
         oldest_ms = now_ms - REPORT_AGE_MS_MAX
         query = EventsQuery(
             span=TimeRange(first_ms=max(0, oldest_ms, cache.read_to_ms - OVERLAP_MS), end_ms=TIMESTAMP_MS_MAX),
             columns=("_ts", "_value"),
             order=Order.TIME_DESCENDING,
-            limit_count=APPS_MAX,
+            limit_count=2 * APPS_MAX,
             newest_by=("_key",),
         )
-        ticket = self._admission.admit_query()
-        try:
-            stream = await open_stream(self._node, TOPIC)
-            result = await stream.events(query)
-            merged = dict(cache.reports)
-            async for batch in result.batches:
-                _merge_reports(merged, batch)
-        finally:
-            ticket.close()
-        recent = sorted(merged.values(), key=_reported_ms, reverse=True)[:APPS_MAX]
-        recent = [one for one in recent if _reported_ms(one) >= oldest_ms]
-        self._cache = _ReportCache(topic_id, now_ms, {cast("str", one["group"]): one for one in recent})
-        return _apps_response([{**one, "state": _app_state(one, now_ms)} for one in sorted(recent, key=_sort_key)])
+        stream = await open_stream(self._node, TOPIC)
+        result = await stream.events(query)
+        merged = dict(cache.reports)
+        async for batch in result.batches:
+            _merge_reports(merged, batch)
+        newest = sorted(merged.items(), key=lambda item: _reported_ms(item[1]), reverse=True)[: 2 * APPS_MAX]
+        recent = {key: one for key, one in newest if _reported_ms(one) >= oldest_ms}
+        self._cache = _ReportCache(topic_id, now_ms, recent)
+        apps = [
+            {**one, "state": _app_state(one, now_ms), **_describe_stall(one, recent.get((group, True)))}
+            for (group, is_stall), one in recent.items()
+            if not is_stall
+        ]
+        return sorted(apps[:APPS_MAX], key=_sort_key)
 
 
-def _apps_response(apps: list[dict[str, object]]) -> Response:
-    return Response(orjson.dumps({"apps": apps}), media_type="application/json")
+def _describe_stall(report: Mapping[str, object], stall: Mapping[str, object] | None) -> dict[str, object]:
+    """Return an app's stall fields. A stall that is not repeated ends only if the app reports on without it."""
+    grace_ms = 0 if report.get("is_over") is True else MISSED_REPORTS_MAX * DEFAULT_INTERVAL_MS
+    reason = stall["stall_reason"] if stall and _reported_ms(stall) > _reported_ms(report) - grace_ms else None
+    return {"is_stalled": isinstance(reason, str), "stall_reason": reason if isinstance(reason, str) else None}
 
 
-def _merge_reports(reports: dict[str, dict[str, object]], batch: "pa.RecordBatch") -> None:
+def _merge_reports(reports: Reports, batch: "pa.RecordBatch") -> None:
     """Update `reports` with the newer reports in a batch.
 
     Other records are skipped, since any client can write them.
@@ -102,9 +122,11 @@ def _merge_reports(reports: dict[str, dict[str, object]], batch: "pa.RecordBatch
         if not isinstance(report, dict):
             continue
         fields = cast("dict[str, object]", report)
-        group, before = fields.get("group"), reports.get(str(fields.get("group")))
-        if isinstance(group, str) and isinstance(fields.get("app"), str) and _reported_ms(before) <= reported_ms:
-            reports[group] = {**fields, "reported": reported_ms}
+        group, is_stall = fields.get("group"), not isinstance(fields.get("app"), str)
+        if not isinstance(group, str) or (is_stall and "stall_reason" not in fields):
+            continue
+        if _reported_ms(reports.get((group, is_stall))) <= reported_ms:
+            reports[group, is_stall] = {**fields, "reported": reported_ms}
 
 
 def _reported_ms(report: Mapping[str, object] | None) -> int:

@@ -135,11 +135,13 @@ function renderDelayWarning(app, topics) {
 /** Any client can write a report, and an app of an earlier release sends no warnings. */
 const renderWarnings = ({ warnings }) => (Array.isArray(warnings) ? warnings : []).map((one) => make("p.panel.warning", {}, formatValue(one)));
 
+const renderStall = (app) => app.is_stalled && make("p.panel.warning", {}, make("b", {}, "This app is stalled. "), app.stall_reason);
+
 function renderStatus(app, now) {
   const fact = (value, text) => make("span.fact", {}, make("b", {}, value), ` ${text}`), ago = formatDuration(Math.max(0, now - app.reported));
   const state = { works: `running on ${app.host}`, ended: `stopped ${ago} ago on ${app.host}`, away: `not responding: no report from ${app.host} for ${ago}` }[app.state];
   const behind = app.watermark === null ? 0 : app.reported - app.watermark;
-  return [make(`span.state.${app.state}`, {}, state),
+  return [app.is_stalled ? make("span.state.stalled", {}, app.state === "away" ? `stalled and ${state}` : "stalled") : make(`span.state.${app.state}`, {}, state),
     app.watermark === null ? make("span.fact", {}, "nothing is final yet") : make("span.fact", {}, "final up to ", make("b", {}, formatWhen(app.watermark)), behind > 0 && behind < DAY && `, ${formatDuration(behind)} behind`),
     fact(formatNumber(app.waiting_count), app.waiting_count === 1 ? "event pending" : "events pending"), app.late_count > 0 && fact(formatNumber(app.late_count), app.late_count === 1 ? "late event" : "late events"), make("span.fact", {}, `version ${app.version}, started ${formatWhen(app.begun)}`)];
 }
@@ -164,7 +166,7 @@ export function open({ own }) {
     /** Return the sidebar list, which replaces the topics. */
     list() {
       const items = (apps ?? []).map((one) => ({
-        name: formatName(one, apps), note: STATES[one.state], isChosen: one === chosen, pick: () => updateView({ app: one.group }),
+        name: formatName(one, apps), note: one.is_stalled ? "stalled" : STATES[one.state], isChosen: one === chosen, pick: () => updateView({ app: one.group }),
       }));
       return { title: "Apps", items, empty: apps ? "none" : "loading…" };
     },
@@ -189,7 +191,7 @@ export function open({ own }) {
       if (!chosen) return render(body, make("p", {}, "No app has reported in the last day. A cep app such as this one reports automatically every ten seconds:"), make("pre", { tabindex: 0 }, buildExample(cluster)));
       if (!isReadable(chosen)) return render(body, make("p", {}, "The latest record of this app in the topic timesplit.apps is not a valid status report."));
       const span = computeSpan(chosen), axis = span && new Axis(own.clientWidth, span);
-      return render(body, renderWarnings(chosen), renderDelayWarning(chosen, topics), axis && [renderRuler(axis), renderInputs(chosen, axis), chosen.results.filter(hasWindows).map((one) => renderWindows(chosen, one, axis))], chosen.results.map((one) => renderRows(one, topics)));
+      return render(body, renderStall(chosen), renderWarnings(chosen), renderDelayWarning(chosen, topics), axis && [renderRuler(axis), renderInputs(chosen, axis), chosen.results.filter(hasWindows).map((one) => renderWindows(chosen, one, axis))], chosen.results.map((one) => renderRows(one, topics)));
     },
     close() {},
   };

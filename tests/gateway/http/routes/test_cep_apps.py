@@ -42,6 +42,28 @@ def test_a_vanished_app_is_distinguished_from_stopped_and_running_ones() -> None
     ]  # fmt: skip
 
 
+def test_a_stall_lasts_until_it_is_withdrawn_or_the_app_reports_on_without_it() -> None:
+    def stall(app: str, reason: str | None = "It hangs.") -> dict[str, object]:
+        return {"group": f"{app}-cep-t", "stall_reason": reason}
+
+    api = ApiHarness()
+    api.node.add_stream(TOPIC).batches = [
+        batch(
+            *((NOW, report(app)) for app in ("healthy", "stalled", "recovered", "replaced")),
+            (NOW - 9_000, stall("stalled")),
+            (NOW - 9_000, stall("recovered")), (NOW - 1_000, stall("recovered", None)),
+            (NOW - 31_000, stall("replaced")),
+            (NOW - 600_000, report("hung")), (NOW - 600_000, stall("hung")),
+            (NOW, report("ended", is_over=True)), (NOW - 1_000, stall("ended")),
+        )
+    ]  # fmt: skip
+    found = get(APPS, "", api).json()["apps"]
+    assert [(one["app"], one["state"], one["stall_reason"]) for one in found if one["is_stalled"]] == [
+        ("hung", "away", "It hangs."), ("stalled", "works", "It hangs.")
+    ]  # fmt: skip
+    assert [one["stall_reason"] for one in found if not one["is_stalled"]] == [None] * 4
+
+
 def test_records_that_are_not_reports_are_skipped() -> None:
     api = ApiHarness()
     api.node.add_stream(TOPIC).batches = [batch((NOW, [1]), (NOW, {"app": 5, "group": "g"}), (NOW, report("one")))]
