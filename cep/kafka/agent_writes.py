@@ -10,6 +10,7 @@ from collections.abc import Awaitable
 from typing import Any, cast
 
 import faust
+from aiokafka.errors import RebalanceInProgressError
 from faust.types import FutureMessage, ProducerT
 
 from ..errors import CepError, OutputError, PlanError
@@ -24,6 +25,7 @@ class AgentWrites:
         self._app = cast("Any", app)
         self.tables = TableOwnership(app)
         self.task_number = 0
+        self.item_count = 0  # The items that agents have taken.
         self._failure: PlanError | None = None
         self._sent: list[Awaitable[object]] = []
         self._topics: dict[str, _PlainTopic] = {}
@@ -59,6 +61,8 @@ class AgentWrites:
     async def settle(self) -> None:
         """Wait until the broker has acknowledged all writes. Raises a retriable error, OutputError or PlanError."""
         self.check()
+        if self.tables.is_evicted:
+            raise RebalanceInProgressError("Faust has given the app's tables to another worker during the step.")
         sent, self._sent = self._sent, []
         async with asyncio.timeout(self._app.conf.producer_request_timeout):
             await self._app.producer.flush()

@@ -183,7 +183,13 @@ class Brokers(NamedTuple):
 
 
 def new_consumer(
-    brokers: Brokers, group: str | None, *, shares: bool = False, fetch_wait_ms: int = 500, claim: Claim = frozenset
+    brokers: Brokers,
+    group: str | None,
+    *,
+    shares: bool = False,
+    fetch_wait_ms: int = 500,
+    claim: Claim = frozenset,
+    options: Mapping[str, Any] = MappingProxyType({}),
 ) -> Consumer:
     """Create a read_committed consumer. With `shares`, group members share the partitions; otherwise one has all.
 
@@ -192,6 +198,7 @@ def new_consumer(
     """
     consumer = (aiokafka.AIOKafkaConsumer if group is None else ColumnConsumer)(
         **brokers.login,
+        **options,
         bootstrap_servers=brokers.addresses,
         group_id=group,
         enable_auto_commit=False,

@@ -91,6 +91,10 @@ class TransactionTimeout:
 
     ms: int = TRANSACTION_TIMEOUT_MS
 
+    @property
+    def was_exceeded(self) -> bool:
+        return self.ms > TRANSACTION_TIMEOUT_MS
+
 
 class ExactlyOnce:
     """Exactly-once delivery: rows and offsets are committed in one transaction.

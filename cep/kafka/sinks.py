@@ -16,6 +16,7 @@ from mode.utils.queues import FlowControlEvent, ThrowableQueue
 from ..engine.records import ROW_HEADER, encode_row
 from ..errors import CepError, OutputError, PlanError
 from ..model.events import Batch, Row
+from ..model.expressions import USER_CALLS
 from .agent_writes import AgentWrites
 from .topic_sinks import RemoteTopicSink, TopicSink
 
@@ -103,6 +104,8 @@ class Outlet(faust.Channel[T], Generic[T]):
                 break
             for _ in items:
                 self._items.task_done()
+        self.writes.item_count += len(items)
+        USER_CALLS.count += 1
         events = [self._make_event(item) for item in items]
         if is_acked_on_next:
             self._held[current] = events

@@ -14,6 +14,18 @@ from faust.types import TP
 from ..engine.app_warnings import NEW_VERSION
 from ..errors import PlanError
 from .clients import Topics
+from .membership import REBALANCE_MS, find_setting, mark_polled
+
+
+def _get_consumer(app: faust.App) -> Any:  # noqa: ANN401 - aiokafka has no types
+    """Return the aiokafka consumer of Faust's own group, or None before it has started."""
+    return cast("Any", app).consumer._thread._consumer  # noqa: SLF001
+
+
+async def _extend_rebalances(app: faust.App, *_: object, **__: object) -> None:
+    """Make a rebalance of Faust's group wait for a slow step, because the step's tasks must move with the tables."""
+    if app.tables and find_setting(app, "broker_rebalance_timeout") is None and (consumer := _get_consumer(app)):
+        consumer._coordinator._rebalance_timeout_ms = REBALANCE_MS  # noqa: SLF001
 
 
 async def _repair_recovery(app: faust.App, *_: object, **__: object) -> None:
@@ -38,13 +50,14 @@ class TableOwnership:
         self._app = cast("Any", app)
         self._counts: dict[str, int] = {}  # The number of partitions of each changelog.
         self._followed = ""
-        self._is_ignored = self._is_released = False
+        self._is_ignored = self._is_released = self._is_evicted = False
         self._claimed = frozenset[int]()
         self._foreign = set[int]()  # The partitions of other workers. A task without a partition can run anywhere.
 
     def prepare(self) -> None:
         """Prepare for table updates while the app is built, because Faust recovers tables before it starts services."""
         self._app.on_partitions_revoked.connect(_repair_recovery)  # Also sent before a worker first joins its group.
+        self._app.on_partitions_revoked.connect(_extend_rebalances)
 
     def follow(self, hand_over: Callable[[], Awaitable[None]], stop: Callable[[], Awaitable[None]]) -> None:
         """Start to follow the app's tables. `hand_over` and `stop` commit and end the tasks, for now or for good."""
@@ -62,7 +75,7 @@ class TableOwnership:
             if self._is_ignored:
                 return
             await hand_over()
-            self._is_released = True
+            self._is_released, self._is_evicted = True, False
             await app.producer.flush()  # The next owner recovers the tables as soon as this returns.
 
         async def stop_first() -> None:  # Faust closes its tables before it stops its services.
@@ -94,6 +107,18 @@ class TableOwnership:
         return not self._is_released
 
     @property
+    def is_evicted(self) -> bool:
+        """Whether Faust's group has removed the worker before it handed over. Its tasks must then not commit."""
+        if self._followed and not self._is_released and (consumer := _get_consumer(self._app)) is not None:
+            self._is_evicted |= consumer._coordinator.generation < 0  # noqa: SLF001
+        return self._is_evicted
+
+    def renew(self) -> None:
+        """Keep the worker in Faust's group, whose consumer cannot poll during a step. Any thread may call this."""
+        if self._followed and (consumer := _get_consumer(self._app)) is not None:
+            mark_polled(consumer)
+
+    @property
     def has_moved(self) -> bool:
         """Whether the worker must rejoin the stream's group, because its claims are out of date."""
         return self._claimed != self._find_owned()
@@ -104,8 +129,8 @@ class TableOwnership:
         return self._claimed
 
     def may_run(self, number: int) -> bool:
-        """Return whether the worker may run a task now. This becomes false only after the tasks were handed over."""
-        return self.is_recovered and number not in self._foreign
+        """Return whether the worker may run a task now. This becomes false only when the tasks can no longer commit."""
+        return self.is_recovered and not self.is_evicted and number not in self._foreign
 
     def check_update(self, topic: str, number: int) -> None:
         """Raise PlanError if a task that may run is about to write to a table partition of another worker."""

@@ -252,6 +252,18 @@ def to_event_function(given: Expression | Compute, where: str) -> Callable[[Even
     return wrap_user_function(given, where)
 
 
+class CallCounter:
+    """Counts the calls of users' code in this process, which shows another thread that a long step is progressing."""
+
+    __slots__ = ("count",)
+
+    def __init__(self) -> None:
+        self.count = 0
+
+
+USER_CALLS: Final = CallCounter()
+
+
 def wrap_user_function(function: Callable[[Attributes], R], where: str) -> Callable[[Event], R]:
     """Wrap a user's function of attributes as a function of an event that raises FunctionError on failure.
 
@@ -262,6 +274,7 @@ def wrap_user_function(function: Callable[[Attributes], R], where: str) -> Calla
     check_not_async(function, where)
 
     def call(event: Event) -> R:
+        USER_CALLS.count += 1
         try:
             return function(event[4])
         except Exception as error:

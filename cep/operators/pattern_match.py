@@ -13,7 +13,14 @@ from typing import Any, Final, cast
 
 from ..errors import BufferFullError, PlanError
 from ..model.events import Attributes, Batch, Event, Value, make_result_event
-from ..model.expressions import Expression, check_not_async, evaluate_column, make_function_error, to_event_function
+from ..model.expressions import (
+    USER_CALLS,
+    Expression,
+    check_not_async,
+    evaluate_column,
+    make_function_error,
+    to_event_function,
+)
 from ..model.group_keys import Group, GroupLabels, format_record_key, get_group, get_labels, split_by_group
 from ..model.patterns import MATCH_COLUMNS, MatchSoFar, Pattern, SkipStrategy, check_pattern
 from .min_timestamp import MinTimestampTracker
@@ -220,6 +227,7 @@ def _compile_iterative(step_condition: StepCondition, stream: int | None, steps:
     def holds(event: Event, last: Link | None) -> bool:
         if stream is not None and event[1] != stream:
             return False
+        USER_CALLS.count += 1
         try:
             return bool(condition(event[4], get_events_by_step(last, steps)))
         except Exception as error:

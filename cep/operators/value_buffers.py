@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol, Self
 from ..errors import FunctionError
 from ..model.aggregates import Aggregate, Fold
 from ..model.events import Event, Value
-from ..model.expressions import make_function_error
+from ..model.expressions import USER_CALLS, make_function_error
 from .accumulators import AggregateState, Number
 
 INCREMENTAL_MAX: Final = 64
@@ -110,6 +110,7 @@ class FoldState(_Unmergeable):
     def add(self, events: Sequence[Event]) -> None:
         add, state = self._fold.add, self._state
         for event in events:
+            USER_CALLS.count += 1
             try:
                 state = add(state, event[4])
             except Exception as error:
@@ -119,6 +120,7 @@ class FoldState(_Unmergeable):
     def get_result(self, aggregate: Aggregate) -> tuple[Value, ...]:
         del aggregate
         name, show = self._fold.name, self._fold.show
+        USER_CALLS.count += 1
         try:
             result = self._state if show is None else show(self._state)
         except Exception as error:

@@ -13,6 +13,7 @@ import logging
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
@@ -58,6 +59,7 @@ from ..kafka.clients import (
 from ..kafka.deleted_topics import DeletionCheck
 from ..kafka.delivery import AtLeastOnce, CompositeDelivery, Delivery, ExactlyOnce, TransactionTimeout
 from ..kafka.faust_topics import check_readable, check_writable, get_topic_size
+from ..kafka.membership import GroupTimeouts, Membership
 from ..kafka.result_topics import (
     ResultOutput,
     ResultSchema,
@@ -67,7 +69,7 @@ from ..kafka.result_topics import (
     declare_columns,
 )
 from ..kafka.sinks import BatchOutlet, RowOutlet, Sink, TopicSink
-from ..kafka.status_reporter import AppsTopic, StatusReporter
+from ..kafka.status_reporter import AppsTopic
 from ..kafka.topic_sinks import RemoteTopic, RemoteTopicSink, parse_brokers
 from ..kafka.writer_schemas import check_registry_url
 from ..model.durations import to_milliseconds
@@ -76,9 +78,11 @@ from .agent_streams import check_agents, install_streams
 from .changes import MergeStart, add_columns, check_outputs, describe_output, fetch_source_types, plan_start
 from .gc_tuning import raise_gc_threshold
 from .input_decoding import InputDecoding, Pins, inherit_pins
-from .status_reports import EVERY_S, AppIdentity, build_report
+from .progress import Progress
+from .status_reports import AppIdentity, build_report
 from .task import StreamTask, TaskInputs, TaskOutputs, compute_fingerprint, fetch_pins
 from .version_fencing import fence_versions
+from .watchdog import Watchdog
 
 POLL_MS = 100
 TICK_MS = 25
@@ -86,7 +90,7 @@ RECORDS_MAX = 8_192
 RETRY_S = 1.0
 # How often a worker checks whether the schema of an input topic has changed.
 SOURCES_EVERY_S = 30.0
-# On a rebalance or a stop, a worker has this long to finish its step and commit.
+# On a rebalance or a stop, a worker has this long to finish its step and commit, plus the time of its operators.
 HANDOVER_S = 5.0
 # Its clients then have this long to finish their current work, and as long again to close.
 CLOSE_S = 2.0
@@ -233,7 +237,9 @@ class Runner(Service):
         self._decoding = InputDecoding(MergeOutputs(plan, ()), self._log_warning)
         self._changed_sources: Sequence[TopicSource | None] | None = None
         self._start_after_s = 0.0
-        self._reporter: StatusReporter | None = None
+        self._progress = Progress()
+        self._watchdog: Watchdog | None = None
+        self._handovers: set[asyncio.Timeout] = set()
 
     # Outputs, registered while the app is built
 
@@ -350,10 +356,10 @@ class Runner(Service):
             self._tables.follow(self._hand_over, self.stop)
 
     async def on_stop(self) -> None:
-        last = self._make_report(is_over=True) if self._reporter is not None else None
+        last = self._make_report(is_over=True) if self._plan.is_reported else None
         await self.on_revoke()
-        if self._reporter is not None:
-            await self._reporter.end(last)
+        if self._watchdog is not None:
+            await self._watchdog.stop(last)
         with suppress(TimeoutError):
             if self._running is not None:
                 await asyncio.wait_for(self._running, CLOSE_S)  # Do not close a client while it is starting.
@@ -367,8 +373,9 @@ class Runner(Service):
     async def _hand_over(self) -> None:
         """Finish the current step and commit, because the tasks may move to another worker."""
         self._rebalance_count += 1
+        self._handovers.add(timeout := asyncio.timeout(HANDOVER_S))
         try:
-            async with asyncio.timeout(HANDOVER_S), self._step_lock:
+            async with timeout, self._step_lock:
                 for task in self._active_tasks or ():
                     await self._commit(task)
         except TimeoutError:
@@ -380,6 +387,7 @@ class Runner(Service):
         except Exception as error:  # noqa: BLE001 - uncommitted records are redelivered after any error
             log.warning("%s: cannot commit, so the work since the last commit will be repeated: %r", self._group, error)
         finally:
+            self._handovers.remove(timeout)
             self._rebalance_count += 1  # Tasks that began to start in the meantime must not become active.
             self._active_tasks = None
 
@@ -388,16 +396,21 @@ class Runner(Service):
         self._rebalance_count += 1
         self._is_rebalancing = False
         self._active_tasks = None
+        if self._consumer is not None and not self._consumer.assignment():
+            self._progress.record_standby()
 
     @Service.task
     async def _run(self) -> None:
         if not self._is_used:
             log.warning("%s: %s", self._group, UNUSED)
             return
+        if self.should_stop:
+            return
         self._running = asyncio.current_task()
+        membership = self._start_watchdog()
         while not self.should_stop:
             try:
-                await self._read(await self._open())
+                await self._read(await self._open(membership))
             except Exception as error:
                 self._active_tasks = None  # The step was interrupted, so it must not be committed.
                 if self.should_stop:
@@ -410,8 +423,21 @@ class Runner(Service):
                 log.warning(
                     "%s will restart from its last commit in %s s after an error: %r", self._group, RETRY_S, error
                 )
+                self._progress.add_obstacle("error", f"The worker keeps restarting after {error!r}.", time.monotonic())
                 await self._close()
                 await self.sleep(RETRY_S)
+
+    def _start_watchdog(self) -> Membership:
+        brokers = get_brokers(self._app)
+        membership = Membership(brokers, GroupTimeouts.from_app(self._app))
+        outbox = (
+            partial(AppsTopic, brokers, self._app.conf.topic_replication_factor) if self._plan.is_reported else None
+        )
+        self._watchdog = Watchdog(
+            self._group, membership, self._progress, self._agent_writes, self._make_report, outbox
+        )
+        self._watchdog.start()
+        return membership
 
     def _find_worker(self) -> Worker | None:
         """Return the worker that owns the process, or None if a program runs the app itself and expects exceptions."""
@@ -428,13 +454,6 @@ class Runner(Service):
         log.error("%s has stopped. %s: %s", self._group, type(error).__name__, error)
         worker.crash_reason = SystemExit(str(error))
         worker._crashed.set()  # noqa: SLF001 # pyright: ignore[reportPrivateUsage] - mode has no public way
-
-    @Service.task
-    async def _report(self) -> None:
-        if self._plan.is_reported and self._is_used:
-            outbox = AppsTopic(get_brokers(self._app), self._app.conf.topic_replication_factor)
-            self._reporter = StatusReporter(outbox, self._group, self._make_report)
-            await self._reporter.run(EVERY_S, self.sleep, lambda: self.should_stop)
 
     @Service.task
     async def _watch_sources(self) -> None:
@@ -477,10 +496,16 @@ class Runner(Service):
         warnings = [*self._decoding.warnings.texts, *self.warnings]
         return build_report(identity, slowest.pipeline, slowest.emitted_rows, warnings, is_over=is_over)
 
-    async def _open(self) -> Consumer:
+    async def _open(self, membership: Membership) -> Consumer:
         brokers = get_brokers(self._app)
         self._is_rebalancing = False
-        self._consumer = new_consumer(brokers, self._group, shares=self._plan.key is not None, claim=self._tables.claim)
+        self._consumer = membership.consumer = new_consumer(
+            brokers,
+            self._group,
+            shares=self._plan.key is not None,
+            claim=self._tables.claim,
+            options=membership.timeouts.consumer_options,
+        )
         await self._consumer.start()
         if self._plan.is_committed:
             self._ticks = new_consumer(brokers, None)
@@ -644,10 +669,18 @@ class Runner(Service):
                 if self._rebalance_count == count or not is_retriable(error):
                     raise
                 return  # The error concerns an old assignment. Closing the clients would cause another rebalance.
-            if self._rebalance_count == count:
-                self._active_tasks = tasks or None
+            if self._rebalance_count == count and tasks:
+                self._active_tasks = tasks
+                self._progress.record_start({task.number: task.pipeline.emitted_ms for task in tasks})
+                assert self._watchdog is not None
+                self._watchdog.refresh_report()  # The first step may block the loop.
             return  # The records were fetched before the tasks set their start positions.
-        await self._step(self._active_tasks, fetched)
+        self._progress.is_in_step = True
+        try:
+            await self._step(self._active_tasks, fetched)
+        finally:
+            self._progress.is_in_step = False
+            self._progress.step_count += 1
 
     async def _step(self, tasks: list[StreamTask], fetched: Mapping[TopicPartition, Records]) -> None:
         """Run each task on the fetched records, unless a rebalance intervenes."""
@@ -668,7 +701,8 @@ class Runner(Service):
         for task in tasks:
             await task.feed(fetched, ticks, time.time_ns() // 1_000_000)
             self._agent_writes.task_number = task.number
-            if await task.step():
+            # No timeout may be long enough for a transaction that stays open during a slow step.
+            if await task.step(partial(self._on_computed, task), may_defer=not self._transaction_timeout.was_exceeded):
                 await self._commit(task)
             if self._active_tasks is not tasks:
                 return
@@ -681,6 +715,12 @@ class Runner(Service):
                 self._ticks,
                 {tick_partition for tick_partition, full in zip(tick_partitions, enough, strict=True) if any(full)},
             )
+
+    def _on_computed(self, task: StreamTask, blocked_s: float) -> None:
+        self._progress.record_work(task.number, task.pipeline.emitted_ms)
+        for timeout in self._handovers:
+            if not timeout.expired():
+                timeout.reschedule(cast("float", timeout.when()) + blocked_s)
 
     async def _decode(
         self, tasks: Sequence[StreamTask], fetched: Mapping[TopicPartition, Records]
@@ -700,11 +740,17 @@ class Runner(Service):
             await self.sleep(RETRY_S)
             return {}
         if decoded:
-            self._decoding.warnings.replace("waiting", {})
+            self._end_wait()
         return decoded
 
     def _wait_for(self, subject: str, warning: str) -> None:
         self._decoding.warnings.replace("waiting", {subject: warning})
+        if subject == "registry":
+            self._progress.add_obstacle(subject, warning, time.monotonic())
+
+    def _end_wait(self) -> None:
+        self._decoding.warnings.replace("waiting", {})
+        self._progress.remove_obstacle("registry")
 
     async def _choose_pins(self, *, has_first_task: bool, is_changed: bool = True) -> Pins | None:
         """Return the pins for tasks that have no commit, or None if they must wait. Raises SourceError or PlanError.
@@ -728,7 +774,7 @@ class Runner(Service):
         except RegistryUnavailableError as error:
             self._wait_for("registry", f"The app is waiting for the schema registry. {error}")
             return None
-        decoding.warnings.replace("waiting", {})
+        self._end_wait()
         return inherit_pins(pins)
 
     async def _fence_versions(self, start: MergeStart, numbers: Sequence[int]) -> bool:
@@ -813,6 +859,8 @@ class Runner(Service):
         await task.flush()
         if self._active_tasks is None or task not in self._active_tasks:
             return  # The task was revoked. Its new owner emits the same rows again.
-        if not await task.commit():
+        if await task.commit():
+            self._progress.record_commit(task.number, task.pipeline.emitted_ms)
+        else:
             log.warning("%s was reassigned to another worker before it could commit.", self._group)
             self._active_tasks = None

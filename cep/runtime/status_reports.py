@@ -145,6 +145,15 @@ def build_report(
     return content
 
 
+def build_stall_report(group: str, reason: str | None) -> bytes:
+    """Build the record with which any worker of a group reports a stall, or with None its end.
+
+    It has no `app` field, so that nodes of earlier releases skip it.
+    """
+    text = reason and _shorten_warning(f"{reason} It runs on {socket.gethostname()} as process {os.getpid()}.")
+    return msgspec.json.encode({"group": group, "stall_reason": text})
+
+
 def _build_result_report(
     name: str, to: str, operator: Operator | None, count: int, rows: Sequence[Row]
 ) -> ResultReport:

@@ -6,7 +6,7 @@ own state, committed offsets and transaction.
 
 import logging
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -270,9 +270,15 @@ class StreamTask:
                 return True
         return False
 
-    async def step(self) -> bool:
-        """Emit the results that became final, and return whether it is time to commit."""
+    async def step(self, on_computed: Callable[[float], object] = lambda _: None, *, may_defer: bool = True) -> bool:
+        """Emit the results that became final, and return whether it is time to commit.
+
+        `on_computed` gets the seconds for which the operators have blocked the event loop, before the loop runs again.
+        Without `may_defer`, a transaction never stays open for the next step.
+        """
+        began_s = time.monotonic()
         batch, rows_by_plan = self.pipeline.step()
+        on_computed(time.monotonic() - began_s)
         self.emitted_rows.add(rows_by_plan)
         self._report_diagnostics()  # An agent that fails on the rows may keep the step from finishing.
         published: list[tuple[TopicSink, Sequence[Row]]] = []
@@ -296,7 +302,7 @@ class StreamTask:
                 self._last_rows_ms[index] = max(self._last_rows_ms[index] or NEVER_MS, rows[-1].timestamp_ms)
         if time.monotonic() - self._committed_at_s >= COMMIT_EVERY_S:
             return True
-        return self._has_emitted and not (self._is_behind and self._may_wait)
+        return self._has_emitted and not (self._is_behind and self._may_wait and may_defer)
 
     def _report_diagnostics(self) -> None:
         if self._diagnostics is not None:

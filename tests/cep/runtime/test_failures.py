@@ -278,6 +278,28 @@ async def test_an_app_that_is_far_behind_commits_rarely(
 
 
 @pytest.mark.virtual_time
+async def test_after_a_transaction_has_timed_out_none_stays_open_for_the_next_step(monkeypatch) -> None:
+    broker = Broker({})
+
+    class SlowConsumer(MemoryConsumer):
+        async def getmany(self, **options: int) -> Mapping[TopicPartition, Sequence[object]]:
+            await asyncio.sleep(2 * TRANSACTION_S)
+            return await super().getmany(**options)
+
+    broker.connect(monkeypatch, SlowConsumer)
+    monkeypatch.setattr(task, "MANY_RECORDS", 10)
+    monkeypatch.setattr(task, "COMMIT_EVERY_S", 3_600.0)
+    monkeypatch.setattr(delivery, "time", SimpleNamespace(monotonic=asyncio.get_running_loop().time))
+    events = cep.merge(faust.App("app", broker="kafka://127.0.0.1:1"), "in", watermarks="guessed", lateness=0)
+    events.tumbling("1s").agg(cep.count()).final().to("out", exactly_once=True)
+    await events.merged.runner.start()
+    while len(broker.committed_rows) < WINDOW_COUNT and broker.discarded_count < 2:  # noqa: ASYNC110 - virtual time
+        await asyncio.sleep(TRANSACTION_S)
+    await events.merged.runner.stop()
+    assert len(broker.committed_rows) == WINDOW_COUNT
+
+
+@pytest.mark.virtual_time
 async def test_a_rebalance_during_task_startup_restarts_the_task(monkeypatch: pytest.MonkeyPatch) -> None:
     broker, assigned = Broker({}), {INPUT}
 

@@ -120,3 +120,36 @@ def test_a_table_loses_no_update_when_workers_join_stop_and_are_killed(
         assert [sorted({*starts}) for starts in found] == expected
     for name in ("first", "second", "third"):
         assert "Traceback" not in (tmp_path / name / "log").read_text()
+
+
+@pytest.mark.parametrize("rebalance_s", ["0", "6"], ids=["waited for", "evicted"])
+def test_a_table_loses_no_update_when_a_worker_joins_during_a_slow_step(
+    node: NodeProcess, tmp_path: Path, rebalance_s: str
+) -> None:
+    topic, gate = f"gated-{rebalance_s}", tmp_path / "gate"
+    options = {"KEY": "g", "GLOBAL": "", "UPDATES": str(tmp_path / "u"), "GATE": str(gate), "REBALANCE_S": rebalance_s}
+    create_topic(node, topic)
+    gate.touch()
+
+    def start_worker(name: str):
+        return worker(node, f"app-{topic}", topic, "", tmp_path / name, module="tests.cep.apps.tables", **options)
+
+    def count_members() -> int:
+        groups = node.get_json("/api/v1/groups")["groups"]
+        return next(one["member_count"] for one in groups if one["group"] == f"app-{topic}")
+
+    def read_table() -> list[list[int]]:
+        return [*dict(read_agent_items(tmp_path, "u")).values()]
+
+    produce_final(node, topic, [(0, g, 1) for g in "abc"])
+    with start_worker("first"):
+        wait_until((tmp_path / "gate-reached").exists, tmp_path / "first")
+        with start_worker("second"):
+            wait_until(lambda: count_members() == 2, tmp_path / "second")
+            if rebalance_s != "0":
+                wait_for_log(tmp_path / "first", "local member_id was not recognized")
+            gate.unlink()
+            wait_for_log(tmp_path / "second", "Worker ready")
+            produce_final(node, topic, [(10, g, 1) for g in "abc"])
+            wait_until(lambda: [starts[-1] for starts in read_table()] == [T0 + 10_000] * 3, tmp_path / "first")
+    assert [sorted({*starts}) for starts in read_table()] == [[T0, T0 + 10_000]] * 3
