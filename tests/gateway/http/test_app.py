@@ -426,7 +426,11 @@ def test_a_group_is_described_with_its_member_assignments(monkeypatch: pytest.Mo
         3,
         {"t": [0, 2]},
     )
-    assert [(o["committed"], o["pending"], o["lag"]) for o in found["offsets"]] == [(3, 5, 0), (None, 9, None)]
+    assert [(o["committed"], o["pending"], o["lag"]) for o in found["offsets"]] == [
+        (3, 5, 0),
+        (None, 9, None),
+        (None, None, 0),
+    ]
     groups.assignments["g"] = b"others' own"
     assert get(f"{API}/groups/g", api=api).json()["members"][0]["assigned"] == {}
 
