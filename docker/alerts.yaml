@@ -219,6 +219,14 @@ groups:
           summary: "Most remote reads of {{ $labels.instance }} miss its cache"
           description: Raise remote_cache_bytes, or local.retention.ms of the topics that are read. A single long read needs no action.
           manual: docs/operations/monitoring.md#object-store-alerts
+      - alert: TimesplitCepAppStalled
+        expr: max by (job, group) (timesplit_cep_app_stalled) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The cep app with the group {{ $labels.group }} makes no progress"
+          description: Read the reason in the console or in the worker's log. Restart a worker that hangs.
+          manual: docs/cep/deployment.md#slow-and-stalled-apps
       - alert: TimesplitMaterializedViewBlocked
         expr: max by (job, topic) (timesplit_materialized_view_blocked) > 0
         for: 5m

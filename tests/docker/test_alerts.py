@@ -121,6 +121,10 @@ FIRING = {
     ),
     "TimesplitRemoteConflict": ({"timesplit_remote_conflict": "0x177 1x3"}, {"timesplit_remote_conflict": "1x177 0x3"}),
     "TimesplitRemoteCacheTooSmall": (remote_cache(hits=60), remote_cache(hits=6_000)),
+    "TimesplitCepAppStalled": (
+        {'timesplit_cep_app_stalled{group="g"}': "1x180"},
+        {'timesplit_cep_app_stalled{group="g"}': "0x177 1x3"},
+    ),
     "TimesplitMaterializedViewBlocked": (
         {'timesplit_materialized_view_blocked{topic="v"}': "1x180"},
         {'timesplit_materialized_view_blocked{topic="v"}': "0x177 1x3"},

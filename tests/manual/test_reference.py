@@ -131,6 +131,9 @@ def test_every_exported_metric_is_documented(tmp_path: Path, moto_bucket: Served
         rejected = admin.create_topics([NewTopic("figures", 1)])["figures"].exception(30)
         assert rejected is not None, "the error counter appears only after the first error"
         sync_to_itself(node)
+        node.post_json("/api/v1/topics", {"name": "timesplit.apps"})
+        node.post_json("/api/v1/topics/timesplit.apps/records", {"records": [{"value": {"app": "a", "group": "g"}}]})
+        wait_until(lambda: b"cep_app_stalled" in node.get("/metrics", accept="text/plain"), pause_s=0.2)
         node.post_json("/api/v1/sql", {"q": "CREATE MATERIALIZED VIEW copied AS FROM figures"})
         wait_until(lambda: b"materialized_view_lag" in node.get("/metrics", accept="text/plain"), pause_s=0.2)
         text = node.get("/metrics", accept="text/plain").decode()

@@ -6,7 +6,7 @@ encodes everything else.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 from prometheus_client import ProcessCollector, generate_latest
@@ -34,6 +34,7 @@ class Exposition:
     def __init__(self) -> None:
         self._process = ProcessCollector(registry=None)
         self._collectors: list[tuple[CollectFunction, bool]] = []
+        self._refreshers: list[Callable[[], Awaitable[None]]] = []
         # Collectors may keep state from one scrape to the next.
         self._lock = asyncio.Lock()
 
@@ -41,8 +42,14 @@ class Exposition:
         """Add a collector. With `may_pause`, it must tolerate changes of the node between two of its samples."""
         self._collectors.append((collector, may_pause))
 
+    def add_refresher(self, refresh: Callable[[], Awaitable[None]]) -> None:
+        """Add a function that each scrape awaits before it calls the collectors."""
+        self._refreshers.append(refresh)
+
     async def render(self, accept: str = "") -> tuple[bytes, str]:
         """Return all metrics and their media type, in the format that the Accept header prefers."""
+        for refresh in self._refreshers:
+            await refresh()
         families = {one.name: _Family(one) for one in self._process.collect()}
         async with self._lock:
             count = 0

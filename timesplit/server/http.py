@@ -11,6 +11,7 @@ from gateway.flight.metrics import FlightMetrics
 from gateway.history.service import CepQueryService
 from gateway.http.app import build_app
 from gateway.http.metrics import HttpMetrics
+from gateway.http.routes.cep_apps import AppReportReader
 from gateway.http.server import HttpServer
 from gateway.http.settings import HttpSettings
 from gateway.kafka.server import KafkaServer
@@ -26,6 +27,7 @@ from ..assembly.wiring import NodeAssembly
 from ..config.kafka_listeners import is_loopback
 from ..config.settings import Settings, parse_address
 from ..observability.balancing_metrics import collect_balancing_metrics
+from ..observability.cep_metrics import CepMetrics
 from ..observability.clock_health import collect_clock_metrics, find_clock_reasons
 from ..observability.materialized_metrics import collect_materialized_metrics
 from ..observability.metrics import (
@@ -124,6 +126,9 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     exposition.add(lambda: collect_source_metrics(node.sources.list_led_sources(), wall_ms()))
     exposition.add(lambda: collect_sync_metrics(node.sync.list_led_statuses(), node.sync.counts, wall_ms()))
     exposition.add(lambda: collect_materialized_metrics(node.materialized.list_led()))
+    apps = CepMetrics(AppReportReader(node, wall_ms))
+    exposition.add_refresher(apps.refresh)
+    exposition.add(apps.collect)
     exposition.add(lambda: collect_remote_metrics(node))
     exposition.add(lambda: collect_disk_metrics(node))
     exposition.add(lambda: collect_memory_metrics(node))

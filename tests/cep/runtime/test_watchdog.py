@@ -132,6 +132,8 @@ async def test_a_worker_that_hangs_is_stalled_until_a_standby_has_taken_over(
         if not stalls:
             wait_until(lambda: find_app(node, "hung").get("is_stalled"), pause_s=0.2)
             stalls.append(find_app(node, "hung"))
+            sample = b'cep_app_stalled{group="hung-cep-hung",topic="timesplit.apps"} 1'
+            wait_until(lambda: sample in node.get("/metrics", accept="text/plain"), pause_s=0.2)
             standby.start()
             wait_until(lambda: len(standby.calls) == 4)
         return True
