@@ -11,6 +11,7 @@ from store.model.queries import AggregateQuery, AnyOf, Condition, EventsQuery, F
 from store.model.schema import AttributeType
 from store.model.time_zones import DAY_MS, load_zone
 
+from ..syntax_tree import Json, get_text
 from ..time_pruning import to_time_range
 from .constants import Constants, Scalar, check_exact
 from .plans import (
@@ -123,10 +124,11 @@ def _evaluate_operands(comparison: Comparison, constants: Constants) -> Sequence
     if column.kind is AttributeType.TIMESTAMP:
         # Any value between two milliseconds compares with the column as the half does.
         return [us // 1_000 + (0.5 if us % 1_000 else 0) for us in _evaluate_times_us(comparison, constants)]
+    if column.kind is None and is_equality:
+        return [_evaluate_key(one, constants) for one in comparison.operands]
     values = [constants.evaluate_scalar(one) for one in comparison.operands]
     if column.kind is None:
-        is_literal = all(one.get("class") == "CONSTANT" for one in comparison.operands)
-        is_exact = is_equality and is_literal and all(isinstance(v, str) and _PLAIN_KEY.fullmatch(v) for v in values)
+        is_exact = False
     elif column.kind is AttributeType.BOOLEAN:
         is_exact = is_equality and all(isinstance(one, bool) for one in values)
     else:
@@ -134,6 +136,18 @@ def _evaluate_operands(comparison: Comparison, constants: Constants) -> Sequence
     if not is_exact:
         raise NotPushableError(f"the store does not compare {column.stored} with such a value as DuckDB does")
     return values
+
+
+def _evaluate_key(operand: Json, constants: Constants) -> str:
+    """Evaluate a literal or a parameter to a key, as the text that the store compares."""
+    value = constants.inputs.parameters.get(get_text(operand, "identifier"))
+    if operand.get("class") == "PARAMETER" and isinstance(value, bytes):
+        return value.decode(errors="surrogateescape")
+    if operand.get("class") in {"CONSTANT", "PARAMETER"}:
+        value = constants.evaluate_scalar(operand)
+        if isinstance(value, str) and _PLAIN_KEY.fullmatch(value):
+            return value
+    raise NotPushableError("the store does not compare _key with such a value as DuckDB does")
 
 
 def _evaluate_list(comparison: Comparison, constants: Constants) -> Sequence[Scalar]:
