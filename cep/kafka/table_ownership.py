@@ -6,6 +6,7 @@ its tables and Faust's next rebalance.
 """
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, cast
 
 import faust
@@ -18,14 +19,41 @@ from .membership import REBALANCE_MS, find_setting, mark_polled
 
 
 def _get_consumer(app: faust.App) -> Any:  # noqa: ANN401 - aiokafka has no types
-    """Return the aiokafka consumer of Faust's own group, or None before it has started."""
-    return cast("Any", app).consumer._thread._consumer  # noqa: SLF001
+    """Return the aiokafka consumer of Faust's own group, or None before its start and with another driver."""
+    consumer = cast("Any", app).consumer._thread._consumer  # noqa: SLF001
+    return consumer if getattr(consumer, "_coordinator", None) else None
 
 
 async def _extend_rebalances(app: faust.App, *_: object, **__: object) -> None:
     """Make a rebalance of Faust's group wait for a slow step, because the step's tasks must move with the tables."""
     if app.tables and find_setting(app, "broker_rebalance_timeout") is None and (consumer := _get_consumer(app)):
         consumer._coordinator._rebalance_timeout_ms = REBALANCE_MS  # noqa: SLF001
+
+
+class _ActivePartitions:
+    """A live view of Faust's active partitions that is true even if empty, which aiokafka would take to mean all."""
+
+    def __init__(self, partitions: set[TP]) -> None:
+        self._partitions = partitions
+
+    def __contains__(self, partition: object) -> bool:
+        return partition in self._partitions
+
+
+async def _repair_polls(app: faust.App, *_: object, **__: object) -> None:
+    """Keep a poll that outlasts a rebalance from reading paused partitions.
+
+    Faust 0.15 would drop their records. If those are from a changelog, its recovery then waits for them forever.
+    """
+    thread = cast("Any", app).consumer._thread  # noqa: SLF001
+
+    getmany = partial(thread.__class__.getmany, thread)
+
+    def poll(partitions: set[TP] | None, timeout: float) -> object:
+        return getmany(None if partitions is None else _ActivePartitions(partitions), timeout)
+
+    if app.tables and _get_consumer(app):
+        thread.getmany = poll
 
 
 async def _repair_recovery(app: faust.App, *_: object, **__: object) -> None:
@@ -57,6 +85,7 @@ class TableOwnership:
     def prepare(self) -> None:
         """Prepare for table updates while the app is built, because Faust recovers tables before it starts services."""
         self._app.on_partitions_revoked.connect(_repair_recovery)  # Also sent before a worker first joins its group.
+        self._app.on_partitions_revoked.connect(_repair_polls)
         self._app.on_partitions_revoked.connect(_extend_rebalances)
 
     def follow(self, hand_over: Callable[[], Awaitable[None]], stop: Callable[[], Awaitable[None]]) -> None:

@@ -659,8 +659,10 @@ class Runner(Service):
             if not all(self._tables.may_run(one.partition if self._plan.key else 0) for one in assigned):
                 if self._tables.is_recovered:
                     self._wait_for("tables", "The app is waiting for Faust to assign its tables to a running worker.")
+                self._progress.add_obstacle("tables", "The worker is waiting for its Faust tables.", time.monotonic())
                 pause_only(self._consumer, {*assigned})
                 return
+            self._progress.remove_obstacle("tables")
             count = self._rebalance_count
             try:
                 with staying_in_group(self._consumer):  # Restoring state may take a long time.

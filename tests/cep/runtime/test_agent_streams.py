@@ -7,13 +7,15 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import faust
 import pytest
-from aiokafka.errors import TopicAuthorizationFailedError
+from aiokafka.errors import RebalanceInProgressError, TopicAuthorizationFailedError
 from faust.assignor.client_assignment import ClientAssignment
 
 import cep
+from cep.kafka.membership import REBALANCE_MS
 from cep.model.events import Row
 from cep.runtime.agent_streams import check_agents
 
@@ -193,6 +195,38 @@ async def test_tasks_run_only_where_their_table_partitions_are_and_not_during_a_
     assert (tables.may_run(0), dict(counting.totals)) == (False, {})
     app.on_rebalance_end()
     assert tables.may_run(0)
+
+
+@pytest.fixture
+def faust_consumer(app, monkeypatch) -> SimpleNamespace:
+    """The parts of the aiokafka consumer of Faust's group that `cep` uses."""
+    consumer = SimpleNamespace(_coordinator=SimpleNamespace(generation=1), _max_poll_records=None)
+    monkeypatch.setattr(app.consumer._thread, "_consumer", consumer)
+    return consumer
+
+
+async def test_a_worker_that_faust_has_evicted_updates_and_commits_nothing(app, faust_consumer) -> None:
+    counting = add_counting_agent(app)
+    assert counting.outlet.writes.tables.may_run(0)
+    faust_consumer._coordinator.generation = -1
+    async with running(counting.agent):
+        await counting.outlet.hand(ROWS)
+        with pytest.raises(RebalanceInProgressError):
+            await counting.outlet.settle()
+    assert dict(counting.totals) == {}
+
+
+async def test_faust_waits_for_a_slow_step_and_polls_no_paused_partition(app, faust_consumer, monkeypatch) -> None:
+    add_counting_agent(app)
+    await app.on_partitions_revoked.send(set())
+    assert faust_consumer._coordinator._rebalance_timeout_ms == REBALANCE_MS
+    monkeypatch.setattr(app.consumer._thread, "call_thread", call := AsyncMock())
+    await app.consumer._thread.getmany(active := {"partition"}, 1.0)
+    polled = call.call_args.args[2]
+    assert "partition" in polled
+    active.clear()
+    assert polled, "aiokafka would return the records of all partitions"
+    assert "partition" not in polled
 
 
 async def test_an_app_of_an_earlier_release_runs_beside_any_table_but_cannot_update_it(app) -> None:

@@ -300,6 +300,40 @@ async def test_after_a_transaction_has_timed_out_none_stays_open_for_the_next_st
 
 
 @pytest.mark.virtual_time
+async def test_the_time_of_the_operators_does_not_count_against_a_handover(monkeypatch: pytest.MonkeyPatch) -> None:
+    broker, handovers, loop = Broker({}), list[asyncio.Task](), asyncio.get_running_loop()
+    clock = SimpleNamespace(monotonic=lambda: blocked_s, time_ns=time.time_ns, monotonic_ns=time.monotonic_ns)
+    blocked_s = 0.0
+
+    def block(_: object) -> bool:
+        nonlocal blocked_s
+        blocked_s += 10 * shell.HANDOVER_S
+        return True
+
+    class RevokedConsumer(MemoryConsumer):
+        async def position(self, partition: TopicPartition) -> int:
+            if not handovers:  # the first step has begun
+                handovers.append(loop.create_task(events.merged.runner.on_revoke()))
+                await asyncio.sleep(0)
+            return await super().position(partition)
+
+    class LateProducer(MemoryProducer):
+        async def send(self, *arguments: object, **options: object) -> asyncio.Future[object]:
+            await asyncio.sleep(2 * shell.HANDOVER_S)  # the loop's clock catches up with a part of the blocked time
+            return await super().send(*arguments, **options)
+
+    broker.connect(monkeypatch, RevokedConsumer)
+    monkeypatch.setattr(delivery, "new_producer", lambda *_: LateProducer(broker))
+    monkeypatch.setattr(task, "time", clock)
+    events = cep.merge(faust.App("app", broker="kafka://127.0.0.1:1"), "in", watermarks="guessed", lateness=0)
+    events.filter(block).tumbling("1s").agg(cep.count()).final().to("out")
+    await events.merged.runner.start()
+    await until_true(lambda: handovers and handovers[0].done())
+    await events.merged.runner.stop()
+    assert len(broker.committed_rows) == 1
+
+
+@pytest.mark.virtual_time
 async def test_a_rebalance_during_task_startup_restarts_the_task(monkeypatch: pytest.MonkeyPatch) -> None:
     broker, assigned = Broker({}), {INPUT}
 
