@@ -5,7 +5,7 @@ It is also the handle by which the node ends a query, whether that is running, w
 
 Memory is counted in two ways. Code that is about to build something large reserves it first (`reserve_memory`). All
 else is measured: growth of the process that the node's components do not explain is charged to the queries that ran
-meanwhile. The memory budget leaves that part out when it restricts writers, so queries must give way themselves.
+meanwhile, by their CPU time. The memory budget leaves that part out when it restricts writers, so queries must give way themselves.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ import anyio.to_thread
 from raft.tasks import start_task
 from store.errors import QueryTooLargeError, SourceChangedError
 from store.limits.nonblocking import RESERVED_BYTES_MIN, limited_by
+from store.limits.traceback_cleanup import release_locals_on_error
 
 from ..errors import OverloadedError
 from .turns import VIEWS, Places, Turns
@@ -44,6 +45,9 @@ RECLAIM_S: Final = 1.0
 """The time that the node gets to empty its caches and to trim its heap."""
 MEMORY_POLL_S: Final = 0.05
 MEASURE_INTERVAL_S: Final = 0.005
+WORK_S_MIN: Final = 1e-6
+FREED_HALF_LIFE_S: Final = 20.0
+"""Memory of ended queries that does not return, such as that of an imported module, slowly becomes the node's own."""
 ROW_COPIES: Final = 4
 """A listener holds a large row about this many times while it encodes it."""
 ERASURE_POLL_S: Final = 0.25
@@ -86,9 +90,10 @@ class QueryAdmission:
         self._reclaim: Callable[[], object] = int
         self._unexplained_bytes = 0
         self._accounted_s = 0.0
-        # The memory of closed tickets, which the allocator has not returned yet.
-        self._freed_bytes = 0
-        self._has_closed_active = False
+        self.freed_bytes = 0
+        """The memory of closed tickets that the allocator has not returned yet."""
+        self._returning_bytes = 0
+        self._closed_work_s = 0.0
 
     def limit_memory(self, bytes_max: int, measure: Callable[[], int], reclaim: Callable[[], object]) -> None:
         """`measure` returns the size of the process. `reclaim` calls `account`, and frees the memory that it can."""
@@ -105,8 +110,9 @@ class QueryAdmission:
 
     def remove(self, ticket: QueryTicket) -> None:
         del self.tickets[ticket]
-        self._freed_bytes += ticket.held_bytes
-        self._has_closed_active |= ticket.was_active
+        self.freed_bytes += ticket.held_bytes
+        self._returning_bytes += ticket.held_bytes
+        self._closed_work_s += ticket.work_s
 
     def list_outdated(self, topic_id: bytes) -> list[int]:
         """End the queries that an erasure has outdated, and return the ledger numbers of those that may finish."""
@@ -117,7 +123,7 @@ class QueryAdmission:
 
     @property
     def held_bytes(self) -> int:
-        return self._freed_bytes + sum(one.held_bytes for one in self.tickets)
+        return self.freed_bytes + sum(one.held_bytes for one in self.tickets)
 
     @property
     def wanted_bytes(self) -> int:
@@ -135,26 +141,28 @@ class QueryAdmission:
     def account(self, unexplained_bytes: int, now_s: float) -> None:
         """Charge the change in the memory that the node's components do not explain, and enforce the ceiling."""
         change, self._unexplained_bytes = unexplained_bytes - self._unexplained_bytes, unexplained_bytes
-        # Memory that has not returned after a few trims belongs to the node.
-        self._freed_bytes = int(self._freed_bytes * 0.5 ** max(0, (now_s - self._accounted_s) / (2 * RECLAIM_S)))
-        active = [one for one in self.tickets if one.was_active]
+        passed_s, self._accounted_s = max(0, now_s - self._accounted_s), now_s
+        self.freed_bytes = int(self.freed_bytes * 0.5 ** (passed_s / FREED_HALF_LIFE_S))
         if change > 0:
-            for one in active:
-                change -= (reserved_bytes := min(change, one.pending_bytes))
-                one.held_bytes += reserved_bytes
-            share_bytes = change // max(1, len(active) + self._has_closed_active)
-            self._freed_bytes += share_bytes * self._has_closed_active
-            for one in active:
-                one.held_bytes += share_bytes
+            self._charge(change)
         else:
-            rest_bytes, self._freed_bytes = max(0, -change - self._freed_bytes), max(0, self._freed_bytes + change)
+            rest_bytes, self.freed_bytes = max(0, -change - self.freed_bytes), max(0, self.freed_bytes + change)
             kept = max(0, 1 - rest_bytes / max(1, sum(one.held_bytes for one in self.tickets)))
             for one in self.tickets:
                 one.held_bytes = int(kept * one.held_bytes)
-        for one in active:
-            one.was_active = bool(one.thread_count)
-        self._accounted_s, self._has_closed_active = now_s, False
+        self._returning_bytes = min(self.freed_bytes, int(self._returning_bytes * 0.5 ** (passed_s / RECLAIM_S)))
+        self._closed_work_s = 0.0
+        for one in self.tickets:
+            one.work_s = 0.0
         self._evict(self.measure_excess(), 0)
+
+    def _charge(self, size_bytes: int) -> None:
+        """Divide growth by the CPU time of queries. If none has reported any, those in a long call share it."""
+        weights = {one: one.work_s + WORK_S_MIN * bool(one.thread_count or one.pending_bytes) for one in self.tickets}
+        if total_s := sum(weights.values()) + self._closed_work_s:
+            self.freed_bytes += int(size_bytes * self._closed_work_s / total_s)
+            for one, weight_s in weights.items():
+                one.held_bytes += int(size_bytes * weight_s / total_s)
 
     async def pause(self, ticket: QueryTicket) -> None:
         """Hold up a query that has found the process above the ceiling, unless it is small."""
@@ -195,7 +203,7 @@ class QueryAdmission:
 
     def _evict(self, lacking_bytes: int, kept_bytes: int, spared: str | None = None) -> None:
         """End the largest queries of the users who hold the most, and more than `kept_bytes`. Views come last."""
-        lacking_bytes -= self._freed_bytes + sum(one.size_bytes for one in self.tickets if one.error is not None)
+        lacking_bytes -= self._returning_bytes + sum(one.size_bytes for one in self.tickets if one.error is not None)
         kept_bytes = max(kept_bytes, int(SMALL_SHARE * self.bytes_max))
         while lacking_bytes > 0:
             sizes = self._sum_by_user()
@@ -222,12 +230,13 @@ class QueryTicket:
         self.on_cancel: list[Callable[[], object]] = []
         self.marks: list[LedgerMark] = []
         self.held_bytes = self.reserved_bytes = self.awaited_bytes = self.thread_count = 0
-        self.was_active = False
-        """Whether the query has worked in a thread since memory was last measured."""
+        self.work_s = 0.0
+        """The CPU time that the query's threads have reported since memory was last measured."""
         self._admission = admission
         self._places = places
         self._is_starting = False
         self._checks_from_s = self._measured_s = -math.inf
+        self._thread_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
     def __enter__(self) -> Self:
@@ -297,7 +306,10 @@ class QueryTicket:
         self.check_erasures()
 
     def check_erasures(self) -> None:
-        if any(one.read_number() > one.number for one in self.marks) and asyncio.get_running_loop().time() > self._checks_from_s:
+        if (
+            any(one.read_number() > one.number for one in self.marks)
+            and asyncio.get_running_loop().time() > self._checks_from_s
+        ):
             self.cancel(
                 SourceChangedError(
                     "The query was stopped, because a key was erased from one of its topics. Run it again. If erasures"
@@ -352,11 +364,17 @@ class QueryTicket:
         self.raise_error()
         if self._admission.bytes_max and (now_s := time.monotonic()) > self._measured_s + MEASURE_INTERVAL_S:
             self._measured_s = now_s
+            self._report_work()
             if self._admission.measure_excess() > 0:
                 anyio.from_thread.run(self._admission.pause, self)
 
+    def _report_work(self) -> None:
+        before_s, self._thread_s = self._thread_s, time.thread_time()
+        self.work_s += max(WORK_S_MIN, self._thread_s - before_s)
+
     def reserve_blocking(self, size_bytes: int) -> None:
         if self._admission.bytes_max:
+            self._report_work()
             anyio.from_thread.run(self.reserve, size_bytes)
 
     def measure_room_blocking(self) -> float:
@@ -374,11 +392,15 @@ class QueryTicket:
 
         def run() -> T:
             _current.set(self)
-            with limited_by(self):
-                return work()
+            self._thread_s = time.thread_time()
+            try:
+                with release_locals_on_error(), limited_by(self):
+                    return work()
+            finally:
+                self._report_work()
 
         await self.reserve(max(0, min(SCAN_BYTES, int(SMALL_SHARE * self._admission.bytes_max) // 2) - self.held_bytes))
-        self.thread_count, self.was_active = self.thread_count + 1, True
+        self.thread_count += 1
         try:
             return await anyio.to_thread.run_sync(run, limiter=self._admission.threads)
         finally:

@@ -7,6 +7,7 @@ The memory of queries shrinks the caches, but never restricts a writer: `state` 
 """
 
 import asyncio
+import gc
 import logging
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -18,6 +19,7 @@ from raft.repeat_limiter import RepeatLimiter
 from raft.tasks import TaskSet, start_periodic
 from store.model.events import TIMESTAMP_MS_MIN
 
+from ..api.admission import RECLAIM_S, SMALL_SHARE
 from ..errors import ShardingError
 from ..shards.shard import Shard
 from ..streams.local_topics import LocalTopic, StreamTopic
@@ -29,6 +31,7 @@ from .memory_rules import MemoryState, Relief
 
 ARROW_BYTES: Final = 40 << 20
 LOG_INTERVAL_S: Final = 10.0
+COLLECTION_TIME_SHARE: Final = 1 / 20
 SEAL_PAUSE_S: Final = 1.0
 URGENT_SEAL_PAUSE_S: Final = 0.25
 # A stream counts as throttled, without a delay, for this much longer, so that its writers can send their backlog.
@@ -83,7 +86,7 @@ class MemoryBudget:
         self._delays_ms: dict[bytes, float] = {}
         self._throttled_until_ms: dict[bytes, int] = {}
         self._meter = MemoryMeter(shards, time, settings.bytes_max)
-        self._check_due_s = 0.0
+        self._check_due_s = self._collection_due_s = 0.0
         self._measure = settings.measure
         self._measured_bytes = self._live_bytes = self._reusable_bytes = 0
         self._shards = shards
@@ -150,6 +153,15 @@ class MemoryBudget:
 
     def _reclaim(self) -> None:
         self.check()
+        self._trim()
+
+    def _trim(self) -> None:
+        # The exception of a failed query keeps its buffers in a reference cycle.
+        now_s = asyncio.get_running_loop().time()
+        if self._queries.freed_bytes > SMALL_SHARE * self.bytes_max and now_s >= self._collection_due_s:
+            gc.collect()
+            took_s = asyncio.get_running_loop().time() - now_s
+            self._collection_due_s = now_s + max(RECLAIM_S / 2, took_s / COLLECTION_TIME_SHARE)
         self._time.heap_trimmer.request()
 
     def check(self) -> None:
@@ -244,7 +256,7 @@ class MemoryBudget:
 
     async def _seal_early(self) -> float:
         if self._pressure >= MemoryState.TIGHT:
-            self._time.heap_trimmer.request()
+            self._trim()
         self.check()
         if self.state >= MemoryState.FULL:
             self._time.timekeeper.common_time.release_watermarks("Memory is short")

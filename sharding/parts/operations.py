@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from store.aggregation.group_table import EXPORT_COPIES
 from store.aggregation.partial_aggregate import encode_partial
+from store.limits.nonblocking import reserve_memory
 from store.model.block_merge import group_into_chains
 from store.model.blocks import BLOCK_EVENTS
 from store.model.events import TimeRange
@@ -125,6 +127,7 @@ def _aggregate(plan: ScanPlan, operation: Aggregate) -> bytes:
         plan.check_group_bytes(len(data))
         return data
     table = aggregate_table(plan, query)
+    reserve_memory(EXPORT_COPIES * table.nbytes)
     return encode_batches(table.schema, table.to_batches())
 
 

@@ -19,6 +19,7 @@ import numpy as np
 
 from store.aggregation import group_table
 from store.errors import QueryTooLargeError
+from store.limits.nonblocking import reserve_memory
 from store.model.blocks import Column, Int32Array, Int64Array
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 from store.model.queries import EventsQuery, Order
@@ -26,6 +27,7 @@ from store.query.arrow_results import BATCH_BYTES, BATCH_EVENTS, get_last_key
 from store.query.column_arrays import to_arrow_array
 from store.query.remote_source import read_event_keys
 
+from ..api.admission import get_ticket
 from ..runtime.replica_calls import gather_all
 
 if TYPE_CHECKING:
@@ -114,7 +116,8 @@ class RowMerge:
     async def _fill(self) -> None:
         """Fetch pages and open parts, until every part that may have the next row has buffered rows."""
         while True:
-            bytes_max = max(PAGE_BYTES_MIN, BUFFERED_BYTES_MAX // max(1, len(self._open)))
+            buffered_bytes = int(min(BUFFERED_BYTES_MAX, get_ticket().fetch_bytes_max))
+            bytes_max = max(PAGE_BYTES_MIN, buffered_bytes // max(1, len(self._open)))
             if empty := [one for one in self._open if one.has_more and not one.batches]:
                 await gather_all([one.fill(bytes_max) for one in empty])
             self._open = [one for one in self._open if one.batches]
@@ -155,6 +158,7 @@ class RowMerge:
 
     def _select_new_groups(self, table: pa.Table, rows: Int64Array) -> Int64Array:
         """Keep the first row of each group that no earlier round had. Raises: QueryTooLargeError."""
+        reserve_memory(group_table.STRING_BYTES * (1 + len(self._by)) * len(table))
         groups = [*zip(*(table[name].to_pylist() for name in self._by), strict=True)]
         kept: list[int] = []
         for row in rows.tolist():

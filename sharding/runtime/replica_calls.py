@@ -23,6 +23,7 @@ from store import errors as store_errors
 from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
 
 from .. import errors
+from ..api.admission import get_ticket
 from ..errors import (
     InvalidConfigError,
     LostSplitError,
@@ -258,6 +259,7 @@ class ReplicaCalls:
             raise
 
     async def _fetch_chunks(self, node_id: int, handle: int, size_bytes: int) -> bytearray:
+        await get_ticket().reserve(2 * size_bytes)  # The response is decoded into a copy.
         data = bytearray()
         while len(data) < size_bytes:
             if not (chunk := await self._rpc.call_node(node_id, READ_CHUNK, (handle, len(data)))):

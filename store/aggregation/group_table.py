@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 
 from ..errors import InvalidQueryError
+from ..limits.nonblocking import reserve_memory
 from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array
 from ..model.events import TimeRange
 from ..model.queries import Function, Measure
@@ -23,6 +24,10 @@ from .value_buffer import VALUES_MAX
 from .windows import FixedWindows, Windows
 
 GROUPS_MAX: Final = 1_000_000
+EXPORT_COPIES: Final = 4
+"""Exported groups are copied this many times on their way to another node."""
+STRING_BYTES: Final = 128
+"""The assumed size of a group's key as a Python object in a collection."""
 # The functions that need all values of a group at once.
 BUFFERING_FUNCTIONS: Final = frozenset((Function.QUANTILE, Function.DISTINCT))
 # Calendar windows are listed for the whole range of some blocks if there are at most this many.
@@ -76,7 +81,7 @@ class GroupTable:
             for name, kind in grouping.kinds.items()
         }
         state_words = sum([STATE_WORDS[one] for attribute in self.attributes.values() for one in attribute.states])
-        group_bytes = 8 * (2 + 2 * len(grouping.by) + state_words)
+        self._group_bytes = group_bytes = 8 * (2 + 2 * len(grouping.by) + state_words)
         groups_max = GROUPS_MAX if bytes_max is None else min(GROUPS_MAX, max(1, bytes_max // group_bytes))
         self._index = GroupIndex(len(grouping.by), groups_max, group_bytes)
         self._strings = {name: StringNumbers() for name, kind in grouping.by.items() if kind.is_text}
@@ -164,6 +169,7 @@ class GroupTable:
 
     def export(self) -> GroupRows:
         """Return all groups for `merge`. The table must not have been finalized, and cannot be used afterwards."""
+        reserve_memory(len(self) * (EXPORT_COPIES * self._group_bytes + STRING_BYTES * len(self._strings)))
         keys, strings = self._index.keys[: len(self)].copy(), dict[str, list[str]]()
         for i, name in enumerate(self.grouping.by):
             if name in self._strings:

@@ -21,7 +21,7 @@ import numpy as np
 from ..aggregation import group_table
 from ..aggregation.result_columns import measure_names
 from ..errors import QueryTooLargeError
-from ..limits.nonblocking import before_long_work
+from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.blocks import Block, Column, Int32Array, Int64Array
 from ..model.events import ALL_TIME, TIMESTAMP_MS_MIN, TimeRange
 from ..model.newest_rows import BLOCK, NO_EVENT, ROW, TIME_MS, LatestEvents, NewestRowFinder
@@ -151,6 +151,7 @@ class LatestSearch:
     def _number(self, keys: Sequence[Hashable]) -> Int64Array:
         """Return the numbers of groups, adding the new ones."""
         self._selector.charge(KEY_WORK * len(keys))
+        reserve_memory(group_table.STRING_BYTES * len(keys))
         numbers = np.fromiter(map(self._numbers.__getitem__, keys), np.int64, len(keys))
         self._latest.reserve(len(self._numbers))
         return numbers

@@ -11,7 +11,7 @@ from hashlib import blake2b
 from ..aggregation.group_table import Grouping, GroupTable
 from ..aggregation.partial_aggregate import Coverage, PartialAggregate, merge_coverage, unpack_partial
 from ..errors import InvalidQueryError
-from ..limits.nonblocking import before_long_work
+from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.queries import AggregateQuery
 from ..model.schema import Schema
 from .aggregate_executor import AggregateRows, SourceReader, build_result, plan_grouping
@@ -50,6 +50,7 @@ def decode_partial(query: AggregateQuery, schema: Schema | None, data: bytes) ->
     Raises DamagedPartialError, InvalidQueryError or QueryTooLargeError.
     """
     before_long_work()
+    reserve_memory(EXPORT_COPIES * len(data))
     grouping = plan_grouping(query, schema)
     return unpack_partial(data, grouping, _sign(query, grouping))
 
