@@ -5,7 +5,8 @@ It is also the handle by which the node ends a query, whether that is running, w
 
 Memory is counted in two ways. Code that is about to build something large reserves it first (`reserve_memory`). All
 else is measured: growth of the process that the node's components do not explain is charged to the queries that ran
-meanwhile, by their CPU time. The memory budget leaves that part out when it restricts writers, so queries must give way themselves.
+meanwhile, by their CPU time. The memory budget leaves that part out when it restricts writers, so queries must give way
+themselves.
 """
 
 from __future__ import annotations
@@ -234,6 +235,7 @@ class QueryTicket:
         """The CPU time that the query's threads have reported since memory was last measured."""
         self._admission = admission
         self._places = places
+        self._outer = find_ticket()
         self._is_starting = False
         self._checks_from_s = self._measured_s = -math.inf
         self._thread_s = 0.0
@@ -250,6 +252,9 @@ class QueryTicket:
             self.is_open = False
             self._admission.remove(self)
             self.on_cancel.clear()
+            if _current.get() is self:  # A node also serves the parts of its own queries.
+                _current.set(self._outer)
+            self._outer = None
             if self._timer is not None:
                 self._timer.cancel()
             if self._places is not None:

@@ -105,6 +105,16 @@ class PartRequest(msgspec.Struct, array_like=True, frozen=True, tag=2):
     operation: Operation
 
 
+class UserRequest(msgspec.Struct, array_like=True, frozen=True, tag=3):
+    """A request with the user whose turns and memory it takes. It needs `USER_MIN_FORMAT`."""
+
+    user: str
+    request: OpenRequest | PartRequest
+
+
+USER_MIN_FORMAT: Final = 9
+
+
 class OpenedRead(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """A read point, and the fields of `ResultMetadata` that are known once it is chosen."""
 
@@ -226,7 +236,7 @@ class InspectionValue(msgspec.Struct, array_like=True, frozen=True):
     size_bytes: int
 
 
-_PART_REQUEST: Final = Msgpack[OpenRequest | PartRequest](OpenRequest | PartRequest)
+_PART_REQUEST: Final = Msgpack[OpenRequest | PartRequest | UserRequest](OpenRequest | PartRequest | UserRequest)
 READ_PART: Final = ReplicaCall(
     120, _PART_REQUEST, PartResponse, timeout_ms=300_000, is_idempotent=True, is_cancellable=True
 )

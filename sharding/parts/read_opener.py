@@ -31,7 +31,6 @@ from ..streams.as_of_tokens import (
 from ..streams.local_topics import LocalTopic
 from ..streams.query_snapshots import overlaps
 from .messages import (
-    READ_PART,
     READ_POSITIONS,
     CountEvents,
     OpenedRead,
@@ -65,8 +64,8 @@ async def open_read(
     if coordinator.placement.list_complete_nodes(local.topic):
         request = OpenRequest(options, coordinator.node.catalog_position, operation)
         try:
-            node_id, response, size_bytes = await coordinator.calls.call_any(
-                coordinator.make_target(local, WHOLE_TOPIC), READ_PART, request
+            node_id, response, size_bytes = await coordinator.read_part(
+                coordinator.make_target(local, WHOLE_TOPIC), request
             )
         except PartUnavailableError as error:
             if error.is_leaderless:

@@ -48,6 +48,7 @@ from .messages import (
     ReadEvents,
     StatusKind,
     StatusRequest,
+    UserRequest,
 )
 from .operations import EventPages, execute
 from .part_snapshots import PartSnapshots, wait_until
@@ -59,7 +60,6 @@ KEPT_S: Final = 10.0
 OPEN_SCANS_MAX: Final = 64
 OPEN_SCAN_BYTES_MAX: Final = 256 << 20
 OPEN_SCAN_DIVISOR: Final = 16
-PEERS: Final = "other nodes"
 SNAPSHOTS_MAX: Final = 1_024
 # A request waits this long for the catalog changes that its sender has seen, and then uses what this node has.
 CATALOG_WAIT_S: Final = 1.0
@@ -90,12 +90,15 @@ class PartServer:
         self._scans.clear()
         self._snapshots.clear()
 
-    async def _serve_part(self, request: OpenRequest | PartRequest) -> PartResponse:
-        if isinstance(request, PartRequest):
-            return await self._respond(request.point.topic_id, request.part.partitions, partial(self._read, request))
-        if request.options.consistency.level is not ConsistencyLevel.EVENTUAL:
-            await self._try_reach_catalog(request.catalog_position)
-        return await self._respond(request.options.topic_id, None, partial(self._open, request))
+    async def _serve_part(self, sent: OpenRequest | PartRequest | UserRequest) -> PartResponse:
+        user, request = (sent.user, sent.request) if isinstance(sent, UserRequest) else ("", sent)
+        with self._streams.snapshots.admission.open(user):
+            if isinstance(request, PartRequest):
+                read = partial(self._read, request)
+                return await self._respond(request.point.topic_id, request.part.partitions, read)
+            if request.options.consistency.level is not ConsistencyLevel.EVENTUAL:
+                await self._try_reach_catalog(request.catalog_position)
+            return await self._respond(request.options.topic_id, None, partial(self._open, request))
 
     async def _serve_positions(self, request: PositionsRequest) -> Positions:
         return await self._respond(request.topic_id, request.partitions, partial(self._find_positions, request))
@@ -210,8 +213,7 @@ class PartServer:
                 return work()
 
         try:
-            with self._streams.snapshots.admission.open(PEERS):
-                return await self._streams.snapshots.run_in_thread(local, run)
+            return await self._streams.snapshots.run_in_thread(local, run)
         finally:
             is_over = True
 

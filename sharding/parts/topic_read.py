@@ -29,6 +29,7 @@ from store.query.remote_source import add_columns
 from store.runs.manifest import SplitManifest
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
+from ..api.admission import find_ticket
 from ..api.streams import PartitionOffsetRange, ResultMetadata
 from ..errors import NotLeaderError, UnknownTopicError
 from ..runtime.replica_calls import PartUnavailableError, ReplicaCalls, Target, gather_all
@@ -38,16 +39,19 @@ from ..streams.query_snapshots import overlaps
 from ..streams.stream import StreamFactory
 from .messages import (
     READ_PART,
+    USER_MIN_FORMAT,
     Aggregate,
     CountEvents,
     Extent,
     FindMistyped,
     FindOffsets,
     OpenedRead,
+    OpenRequest,
     Operation,
     PartRequest,
     PartResponse,
     ReadEvents,
+    UserRequest,
 )
 from .part_snapshots import wait_until
 from .placement import PartsNode, Placement
@@ -110,6 +114,14 @@ class Coordinator:
             *historic,
             *(Part(partitions=one, after=boundary) for one in self.placement.group_partitions(local.topic)),
         ]
+
+    async def read_part(
+        self, target: Target, request: OpenRequest | PartRequest, first: int | None = None
+    ) -> tuple[int, PartResponse, int]:
+        """Send a request under the user of the current query. Return the node, its response and the size of that."""
+        ticket = find_ticket() if self.node.may_use(USER_MIN_FORMAT) else None
+        sent = request if ticket is None else UserRequest(ticket.user, request)
+        return await self.calls.call_any(target, READ_PART, sent, first=first)
 
     async def run_in_thread(self, work: Callable[[], T]) -> T:
         """Run computation in a query thread. It must not wait for another node."""
@@ -183,7 +195,7 @@ class TopicRead:
         first = self._nodes.get(msgspec.msgpack.encode(part))
         async with self._slots:
             target = coordinator.make_target(self._local, part, is_best_effort=request.point.is_best_effort)
-            node_id, response, size_bytes = await coordinator.calls.call_any(target, READ_PART, request, first=first)
+            node_id, response, size_bytes = await coordinator.read_part(target, request, first)
         self.prefer(part, node_id)
         self.record(node_id, response, size_bytes)
         return response

@@ -8,7 +8,7 @@ so their budget applies to the whole time range, whereas `aggregate` applies it 
 from collections.abc import Sequence
 from hashlib import blake2b
 
-from ..aggregation.group_table import Grouping, GroupTable
+from ..aggregation.group_table import EXPORT_COPIES, Grouping, GroupTable
 from ..aggregation.partial_aggregate import Coverage, PartialAggregate, merge_coverage, unpack_partial
 from ..errors import InvalidQueryError
 from ..limits.nonblocking import before_long_work, reserve_memory

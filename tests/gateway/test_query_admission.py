@@ -11,11 +11,14 @@ from gateway.postgres.settings import PostgresSettings
 from gateway.sql import service
 from sharding.access.interfaces import WILDCARD, Operation
 from sharding.api import admission
+from sharding.api.topics import NewTopic
 from sharding.maintenance.memory_budget import MemoryBudget, MemorySettings
 from sharding.maintenance.memory_rules import MemoryState
+from sharding.services.stream_access import open_stream
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.limits.lru_cache import BytesCache
 from store.model.queries import AggregateQuery
+from store.model.schema import Schema
 from store.query import latest_records
 from tests.gateway.postgres.test_session import ENDLESS, fetch, read_error, wait_for_queries
 from tests.gateway.sql.test_latest_tables import produce, read
@@ -28,6 +31,7 @@ from tests.support.flight_listener import flight_listener
 from tests.support.polling import until_true
 from tests.support.postgres_listener import postgres_listener
 from tests.support.time_node import time_node
+from tests.support.time_nodes import time_nodes
 from tests.support.view_node import view_node
 
 MIB = 1 << 20
@@ -234,3 +238,25 @@ async def test_a_materialized_view_runs_while_users_hold_every_turn(tmp_path):
         await one.catch_up()
         await turns.aclose()
         assert await one.rows() == [(1, 42)]
+
+
+async def test_another_node_admits_its_part_of_a_query_under_the_same_user(tmp_path):
+    async with time_nodes(tmp_path, 2) as cluster, AsyncExitStack() as turns:
+        await cluster.node(1).topic_admin.create_topic(
+            NewTopic(name="t", replicas=[[1]], schema=Schema.of({"n": "long"}))
+        )
+        await until_true(lambda: cluster.node(2).shard_access.may_use(9) and cluster.node(2).topics.find("t"))
+        lane = cluster.node(1).time.snapshots.turns
+        for _ in range(lane.places.limit):
+            await turns.enter_async_context(lane.take("greedy"))
+
+        async def count(user):
+            with cluster.node(2).streams.admission.open(user):
+                return (await (await open_stream(cluster.node(2), "t")).aggregate(AggregateQuery())).table["count"]
+
+        waiting = asyncio.create_task(count("greedy"))
+        await until_true(lambda: [*lane.waiting.values()] == ["greedy"], deadline_s=60)
+        assert (await count("other")).to_pylist() == [0]
+        assert not waiting.done()
+        await turns.aclose()
+        await waiting
