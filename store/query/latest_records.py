@@ -103,7 +103,9 @@ def _select_key_conditions(conditions: Sequence[Filter]) -> list[Filter]:
     for one in conditions:
         if not isinstance(one, AnyOf):
             selected += [one] if one.attribute == KEY else []
-        elif all(alternatives := [*map(_select_key_conditions, one.alternatives)]):
+            continue
+        alternatives = [_select_key_conditions(alternative) for alternative in one.alternatives]
+        if all(alternatives):
             selected += alternatives[0] if len(alternatives) == 1 else [AnyOf(alternatives)]
     return selected
 
@@ -112,7 +114,7 @@ def _select_sources(sources: Sequence[Source], chosen: Sequence[Rows]) -> Iterat
     """Restrict the sources to the chosen places. Each array of those is sorted by source and partition."""
     logs = np.unique(np.concatenate([np.unique(_number_logs(one)) for one in chosen]))
     bounds = [_number_logs(one).searchsorted(np.append(logs, np.iinfo(np.int64).max)) for one in chosen]
-    for number, own in groupby(enumerate(logs.tolist()), lambda log: log[1] >> 32):
+    for number, own in groupby(enumerate(cast("list[int]", logs.tolist())), lambda log: log[1] >> 32):
         places = {
             log & 0xFFFF_FFFF: [
                 one[at[i] : at[i + 1]] for one, at in zip(chosen, bounds, strict=True) if at[i] < at[i + 1]
