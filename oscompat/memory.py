@@ -72,6 +72,16 @@ def limit_memory(extra_bytes: int) -> None:
         resource.setrlimit(resource.RLIMIT_DATA, (limit, hard_limit))
 
 
+def measure_room(pid: int) -> int | None:
+    """Return the bytes that another process may still allocate under `limit_memory`, or None if that is unknown."""
+    try:
+        data_pages = int(Path(f"/proc/{pid}/statm").read_text().split()[5])
+        limit, _ = resource.prlimit(pid, resource.RLIMIT_DATA)
+    except OSError:
+        return None
+    return None if limit == resource.RLIM_INFINITY else limit - data_pages * resource.getpagesize()
+
+
 def adjust_memory_limit(change_bytes: int) -> None:
     """Raise or lower the limit set by `limit_memory`. A hard limit that the process was started with still applies."""
     for pipe in _watchdog_inputs:

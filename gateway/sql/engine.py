@@ -8,11 +8,15 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
+from oscompat.memory import measure_room
+from sharding.api.admission import QueryTicket
+
 from .errors import SqlEndedError, SqlMissingError
 from .process import SqlProcess
 from .spill import ErasureMarks, SpillArea
 
 MIB: Final = 1 << 20
+START_BYTES: Final = 64 * MIB
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,6 +43,8 @@ class SqlEngine:
         self.spill = spill
         self.statement_marks: dict[object, ErasureMarks] = {}
         """The marks of each running statement, which may not have reached the worker yet."""
+        self.connected: dict[object, QueryTicket] = {}
+        """The ticket of each statement that runs or is connected to the worker, the least recently active first."""
         self._folder = folder
         self.settings = settings
         self._process: SqlProcess | None = None
@@ -61,6 +67,11 @@ class SqlEngine:
                     raise SqlMissingError
                 self._process = SqlProcess(self._folder, self.settings.memory_bytes, self.settings.threads, self.spill)
             return self._process
+
+    def is_crowded(self) -> bool:
+        """Return whether the worker may have too little memory left to start a statement."""
+        room_bytes = None if (process := self._process) is None else measure_room(process.pid)
+        return room_bytes is not None and room_bytes < min(START_BYTES, self.settings.memory_bytes // 2)
 
     def list_marks(self) -> list[tuple[str, object]]:
         """List the topics and marks of running statements, and with None those with erased rows on disk. Blocks."""

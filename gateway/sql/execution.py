@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 INTERRUPT_S: Final = 0.05
+RELEASE_S: Final = 0.1
+"""The time that the worker gets to free the memory of a closed connection."""
 ABANDON_S: Final = 10.0
 """How long DuckDB may take to react to an interrupt before the worker process is killed."""
 Table = TopicTable | ViewTable | MatchTable
@@ -59,6 +62,7 @@ class StatementExecutor:
         self._snapshots: Sequence[StreamSnapshot] = ()
         self.matches: Mapping[str, MatchTable] = {}
         self._connection = SqlConnection(engine.ensure_process)
+        self._engine = engine
         self._spill = engine.spill
         self._statement_marks = engine.statement_marks
         self._turns = turns
@@ -93,12 +97,38 @@ class StatementExecutor:
         """
         try:
             async with asyncio.timeout(self._seconds_max), self._turns.take(self.ticket.user):
-                return await self._run_in_thread(step)
+                if not self._connection.is_used:
+                    await self._make_room()
+                self._engine.connected.pop(self, None)
+                self._engine.connected[self] = self.ticket
+                result = await self._run_in_thread(step)
         except TimeoutError as error:
             raise TimedOutError(
                 f"The statement exceeded the time limit of {self._seconds_max:g} s. Narrow the query, or raise"
                 " sql_deadline_ms."
             ) from error
+        if not self._connection.is_used:
+            self._engine.connected.pop(self, None)
+        return result
+
+    async def _make_room(self) -> None:
+        """Close idle cursors of a user who has more statements in the worker, while they leave it no memory."""
+        while (
+            tickets := [one for one in self._engine.connected.values() if one.error is None]
+        ) and self._engine.is_crowded():
+            counts = Counter(one.user for one in tickets)
+            # While a statement runs, it is a more likely cause than a user's only cursor.
+            kept = max(counts[self.ticket.user], any(one.thread_count for one in tickets))
+            idle = [one for one in tickets if not one.thread_count and counts[one.user] > kept]
+            if not idle:
+                return
+            max(idle, key=lambda one: counts[one.user]).cancel(
+                QueryTooLargeError(
+                    "The query was stopped, because other users need the memory for SQL that it held. Keep fewer"
+                    " cursors open, or raise sql_memory_bytes."
+                )
+            )
+            await asyncio.sleep(RELEASE_S)
 
     async def _run_in_thread(self, step: Callable[[SqlConnection], T]) -> T:
         """Run a step in a thread. On cancellation, interrupt DuckDB and wait until the thread has finished."""
@@ -128,6 +158,7 @@ class StatementExecutor:
         release_snapshots(self._snapshots)
         self._connection.close()
         self._statement_marks.pop(self, None)
+        self._engine.connected.pop(self, None)
         self._cancel_matches()
 
     def _cancel_matches(self) -> None:

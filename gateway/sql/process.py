@@ -236,6 +236,10 @@ class SqlConnection:
         self._sources: list[RowSource] = []
         self._scans: dict[int, Iterator[pa.RecordBatch]] = {}
 
+    @property
+    def is_used(self) -> bool:
+        return self._channel is not None
+
     def use_sandbox(self, sandbox: Sandbox) -> None:
         """Run the following requests in this sandbox. Call it before any table is defined. Does not block."""
         if sandbox != self._sandbox:

@@ -2,13 +2,15 @@
 
 import asyncio
 import logging
-from contextlib import AsyncExitStack
+import sys
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 
 import timesplit
 from gateway.postgres.settings import PostgresSettings
 from gateway.sql import service
+from gateway.sql.errors import SqlEndedError
 from sharding.access.interfaces import WILDCARD, Operation
 from sharding.api import admission
 from sharding.api.topics import NewTopic
@@ -134,6 +136,24 @@ async def test_slow_statements_and_idle_cursors_of_one_user_leave_room_for_anoth
         await asyncio.gather(*slow)
         for one in (idle, *busy):
             await one.close()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="Only Linux reports the room of another process.")
+async def test_idle_cursors_that_fill_the_sql_process_give_way_to_another_user(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as node, run_sql_service(node, tmp_path, memory_bytes=64 * MIB) as sql:
+        cursors = []
+        with suppress(SqlEndedError, QueryTooLargeError):
+            for _ in range(200):
+                ticket = sql.admission.open("greedy")
+                cursors.append((ticket, await sql.query("FROM range(10000000)", (), None)))
+        assert not any(ticket.error for ticket, _ in cursors)
+        with sql.admission.open("other"):
+            assert await read(sql, "SELECT sum(i)::INT FROM range(4) r(i)") == [(6,)]
+        with pytest.raises(QueryTooLargeError):
+            await anext(cursors[0][1].batches)
+        assert await anext(cursors[-1][1].batches)
+        for _, result in cursors:
+            await result.batches.aclose()
 
 
 async def test_an_erasure_ends_the_cursors_of_its_topic_and_does_not_wait_for_them(tmp_path):
