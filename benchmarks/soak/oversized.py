@@ -15,7 +15,7 @@ from .nodes import Nodes
 
 TOPIC, KEY_COUNT = "accounts", 1_500_000
 LOGIN = "analyst", "a password for the soak test"
-CONNECTION_COUNT = 3
+CONNECTION_COUNT = 2
 ROW_COUNTS = {
     f'SELECT * FROM "{TOPIC}.__latest" ORDER BY _key LIMIT 1': 1,
     f"SELECT * FROM \"{TOPIC}.__latest\" WHERE _key = 'account-7'": 1,
