@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar
 
 import anyio
@@ -35,8 +36,10 @@ from .turns import VIEWS, Places, Turns
 if TYPE_CHECKING:
     import pyarrow as pa
 
-CEILING_SHARE: Final = 0.88
+CEILING_SHARE: Final = 0.87
 """The share of the limit that queries may fill the process to. The rest covers growth between two measurements."""
+EVICTION_MARGIN_SHARE: Final = 0.02
+"""Queries are ended this far above the ceiling, so that one which stops itself there can still continue in DuckDB."""
 SMALL_SHARE: Final = 1 / 32
 """The share of the limit that each user's queries may hold in any state. It also limits one fetch of payloads."""
 SCAN_BYTES: Final = 16 << 20
@@ -155,7 +158,7 @@ class QueryAdmission:
         self._closed_work_s = 0.0
         for one in self.tickets:
             one.work_s = 0.0
-        self._evict(self.measure_excess(), 0)
+        self._evict(self.measure_excess() - int(EVICTION_MARGIN_SHARE * self.bytes_max), 0)
 
     def _charge(self, size_bytes: int) -> None:
         """Divide growth by the CPU time of queries. If none has reported any, those in a long call share it."""
@@ -178,8 +181,12 @@ class QueryAdmission:
             ticket.raise_error()
             if (own_bytes := self._sum_by_user()[ticket.user] + size_bytes) <= SMALL_SHARE * self.bytes_max:
                 break
-            others_bytes = self.held_bytes + sum(one.pending_bytes for one in self.tickets) - ticket.size_bytes
-            is_possible, waited_s = size_bytes <= room_bytes + others_bytes, anyio.current_time() - started_s
+            others_bytes = self._returning_bytes + sum(one.size_bytes for one in self.tickets) - ticket.size_bytes
+            # Of a user's queries that wait for each other, the youngest gives up.
+            older = takewhile(lambda one: one is not ticket, self.tickets)
+            stuck_bytes = sum(one.size_bytes for one in older if one.awaited_bytes and one.user == ticket.user)
+            is_possible = size_bytes <= room_bytes + others_bytes - stuck_bytes
+            waited_s = anyio.current_time() - started_s
             if waited_s > (MEMORY_WAIT_S if is_possible else RECLAIM_S):
                 raise QueryTooLargeError(
                     f"The query needs {size_bytes >> 20} MiB more of the node's memory, but {max(0, room_bytes) >> 20}"
@@ -188,7 +195,7 @@ class QueryAdmission:
                 )
             if is_possible and waited_s > RECLAIM_S:
                 self._evict(size_bytes - room_bytes, 0 if ticket.user == VIEWS else own_bytes, spared=ticket.user)
-            ticket.awaited_bytes = size_bytes
+            ticket.awaited_bytes = max(1, size_bytes)
             try:
                 self._reclaim()
                 await anyio.sleep(MEMORY_POLL_S)

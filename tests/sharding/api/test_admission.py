@@ -17,7 +17,7 @@ MIB = 1 << 20
 
 
 class Process:
-    """A process with a limit of 1,000 MiB, and thus a ceiling of 880 MiB, whose size the test sets."""
+    """A process with a limit of 1,000 MiB, and thus a ceiling of 870 MiB, whose size the test sets."""
 
     def __init__(self):
         self.size_mib, self.ledger_number = 100, 0
@@ -54,9 +54,9 @@ def process(monkeypatch):
 
 async def test_a_query_may_reserve_all_the_room_but_no_more(process):
     ticket = process.queries.open("a")
-    await ticket.run_in_thread(lambda: reserve_memory(780 * MIB))
-    with pytest.raises(QueryTooLargeError, match=r"781 MiB.* 780 MiB"):
-        await ticket.run_in_thread(lambda: reserve_memory(781 * MIB))
+    await ticket.run_in_thread(lambda: reserve_memory(770 * MIB))
+    with pytest.raises(QueryTooLargeError, match=r"771 MiB.* 770 MiB"):
+        await ticket.run_in_thread(lambda: reserve_memory(771 * MIB))
     with pytest.raises(OverflowError):
         await ticket.run_in_thread(lambda: check_payload_size(40 * MIB, 2))
 
@@ -68,6 +68,16 @@ async def test_a_query_waits_for_the_memory_of_its_own_user(process):
     assert cursor.error is None
     cursor.close()
     process.size_mib -= 600
+    await waiting
+
+
+async def test_of_two_queries_that_wait_for_each_other_the_younger_gives_up(process):
+    older, younger = await process.hold("a", 300), await process.hold("a", 300)
+    waiting = asyncio.create_task(older.reserve(300 * MIB))
+    with pytest.raises(QueryTooLargeError):
+        await younger.reserve(300 * MIB)
+    younger.close()
+    process.size_mib -= 300
     await waiting
 
 
@@ -87,13 +97,15 @@ async def test_growth_of_the_node_ends_large_queries_and_spares_small_ones(proce
     assert await process.queries.open("c").run_in_thread(lambda: 7) == 7
 
 
-async def test_a_query_that_grows_without_reserving_stops_itself(process):
+async def test_a_query_that_grows_without_reserving_stops_itself_and_may_try_another_way(process):
     def grow():
-        process.size_mib += 900
+        process.size_mib += 780
         before_long_work()
 
+    ticket = process.queries.open("a")
     with pytest.raises(QueryTooLargeError):
-        await process.queries.open("a").run_in_thread(grow)
+        await ticket.run_in_thread(grow)
+    assert ticket.error is None
 
 
 async def test_an_erasure_releases_an_idle_result(process):
