@@ -121,8 +121,8 @@ class CopyJournal:
         self, source: SourceTopic, target: SourceTopic, index: int, end: int
     ) -> Iterator[MissingKeys]:
         """Yield the copied keys that the source no longer has, unless all its offsets below `end` were copied."""
-        if (count := self._entries[index].count) < end:
-            yield from find_missing_keys(source, target, index, self._producer.id, count, self.renew_lock)
+        if 0 < self._entries[index].count < end:
+            yield from find_missing_keys(source, target, index, self._producer.id, self.renew_lock)
 
     def store_tombstones(self, index: int, keys: Sequence[bytes], timestamp_ms: int) -> None:
         """Delete keys. This uses no sequence numbers, which stand for the source's records, and may be repeated."""

@@ -7,13 +7,12 @@ cannot have expired if n is not below the source's log start. The producer's seq
 
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
-from zlib import crc32
 
 from store.records.batches import decode_records
 
 from ..backups.source import SourceTopic
 
-# A larger partition is compared in several passes, each for a part of the keys.
+# A partition with more keys is compared in several passes, each for a part of the keys.
 KEYS_MAX: Final = 1_000_000
 # Compaction may remove a key's record during the read, in favour of one that was written after the read began.
 CATCH_UPS_MAX: Final = 8
@@ -28,28 +27,29 @@ class MissingKeys(NamedTuple):
 
 
 def find_missing_keys(
-    source: SourceTopic,
-    target: SourceTopic,
-    index: int,
-    producer_id: int,
-    copied_count: int,
-    on_batch: Callable[[], None],
+    source: SourceTopic, target: SourceTopic, index: int, producer_id: int, on_batch: Callable[[], None]
 ) -> Iterator[MissingKeys]:
     """Compare a partition in both topics. Raises: ClientError, RetriesExhaustedError."""
-    pass_count = -(-copied_count // KEYS_MAX)
-    for part in range(pass_count):
+    # A pass takes the keys whose hash has a remainder, and leaves half of them to another whenever they are too many.
+    passes = [(1, 0)]
+    while passes:
+        divisor, remainder = passes.pop()
         numbers, newest_ms = dict[bytes, int](), 0
         for batch in target.read_batches(index, 0, target.read_end(index), has_runs=False):
             on_batch()
             header = batch.header
             for one in decode_records(batch.content, on_error="surrogateescape"):
                 newest_ms = max(newest_ms, one.timestamp_ms)
-                if one.key is None or crc32(one.key) % pass_count != part:
+                if one.key is None or hash(one.key) % divisor != remainder:
                     continue
                 if one.value is None or header.producer_id != producer_id:
                     numbers.pop(one.key, None)
                 else:
                     numbers[one.key] = header.base_sequence + one.offset - header.base_offset
+            if len(numbers) > KEYS_MAX:
+                passes.append((2 * divisor, remainder + divisor))
+                divisor *= 2
+                numbers = {key: number for key, number in numbers.items() if hash(key) % divisor == remainder}
         start = 0
         for _ in range(CATCH_UPS_MAX):
             if not numbers or (end := source.read_end(index)) == start:

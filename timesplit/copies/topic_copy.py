@@ -165,14 +165,14 @@ class _TopicCopy:
             on_progress(journal.record_count - before_count)
 
         self._copy(remaining, floors, journal, ticker, store)
-        if self._reader.is_compacted:
-            self._delete_missing_keys(self._describe_target(), journal, result)
         self._check_id(self._source, 0)
         result.notes += [
             f"Records of partition {index} below offset {start} were deleted or expired during this run, and some may"
             " not have been copied."
             for index, start in self._reader.find_overtaken(remaining).items()
         ]
+        if self._reader.is_compacted:
+            self._delete_missing_keys(self._describe_target(), journal, result)
         # A run that was fenced must not restore the settings under its successor.
         journal.save(state)
         self._configure(suspended)

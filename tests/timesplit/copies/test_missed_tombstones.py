@@ -5,6 +5,7 @@ import pytest
 from sharding.shards.commands.splits import RaiseLogStart
 from store.model.events import Record
 from tests.support.backup_nodes import backup_nodes
+from timesplit.copies import journal, tombstones
 from timesplit.copies.settings import CopyOptions
 
 from .test_topic_copy import T0, copy, read
@@ -17,8 +18,8 @@ async def write(nodes, name, **values):
     await nodes.produce(name, 0, [Record(at, T0, key.encode(), one) for at, (key, one) in enumerate(values.items())])
 
 
-async def delete_unseen(nodes, **tombstones):
-    await write(nodes, "old", **tombstones)
+async def delete_unseen(nodes, **deletions):
+    await write(nodes, "old", **deletions)
     for _ in range(2):
         await write(nodes, "old", bob=b"2")
         await nodes.compact()
@@ -60,3 +61,23 @@ async def test_a_key_that_may_only_have_expired_is_kept_and_reported(tmp_path):
         notes = (await copy(nodes, KEEPS_ALL)).notes
         assert await read_table(nodes) == {"expired": b"1", "bob": b"2"}
         assert "may have expired" in notes[-1]
+
+
+async def test_the_passes_of_a_comparison_depend_on_the_keys_and_not_on_the_records_copied(tmp_path, monkeypatch):
+    passes = []
+
+    def find_missing_keys(*arguments):
+        passes.extend(found := [*tombstones.find_missing_keys(*arguments)])
+        return found
+
+    monkeypatch.setattr(tombstones, "KEYS_MAX", 2)
+    monkeypatch.setattr(journal, "find_missing_keys", find_missing_keys)
+    async with backup_nodes(tmp_path) as nodes:
+        await nodes.http("POST", "/topics", {"name": "old", "configs": COMPACTED})
+        for _ in range(3):
+            await write(nodes, "old", ada=b"1", bob=b"1")
+            await copy(nodes, KEEPS_ALL)
+        await delete_unseen(nodes, ada=None)
+        passes.clear()
+        await copy(nodes, KEEPS_ALL)
+        assert [one.deleted for one in passes] == [[b"ada"]]
