@@ -15,8 +15,8 @@ import asyncio
 import math
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar
@@ -79,6 +79,16 @@ def find_ticket() -> QueryTicket | None:
 def get_ticket() -> QueryTicket:
     """Return the current ticket, or one without limits for work that no listener has admitted."""
     return find_ticket() or QueryTicket(QueryAdmission(), "", None)
+
+
+@contextmanager
+def without_ticket() -> Generator[None]:
+    """Do work that other users' queries wait for, so it must not depend on this query's turns or errors."""
+    token = _current.set(None)
+    try:
+        yield
+    finally:
+        _current.reset(token)
 
 
 class QueryAdmission:

@@ -358,16 +358,25 @@ class QuerySnapshots:
 
 
 def find_ledger_mark(node: TimeNode, name: str) -> LedgerMark | None:
-    """Return the current state of the erasure ledger of a topic, or of a view's topic."""
+    """Return the current state of the erasure ledger of a topic, or of a view's topic.
+
+    A deleted topic may have had copies of any other, so every later erasure advances its number.
+    """
     view = split_view_name(name)
     if not (topic := node.catalog.find_topic(name) or (view and node.catalog.find_topic(view[0]))):
         return None
     topic_id = topic.topic_id
 
-    def read_number() -> int:
-        return ledger.number if (ledger := node.catalog.ledgers.get(topic_id)) is not None else 0
+    def sum_numbers() -> int:
+        return sum(one.number for one in [*node.catalog.ledgers.values()])  # Threads call this too.
 
-    return LedgerMark(topic_id, read_number(), read_number)
+    def read_number() -> int:
+        if topic_id not in node.catalog.topics:
+            return number + (sum_numbers() != total)
+        return node.catalog.get_ledger(topic_id).number
+
+    number, total = node.catalog.get_ledger(topic_id).number, sum_numbers()
+    return LedgerMark(topic_id, number, read_number)
 
 
 def overlaps(left: TimeRange, right: TimeRange) -> bool:

@@ -38,6 +38,7 @@ from store.inspection.topic_warnings import TopicWarning, select_warnings
 from store.inspection.value_counts import NO_FAULTS, Faults, ValueCounts, list_sources
 from store.model.schema import Schema
 
+from ..api.admission import without_ticket
 from ..errors import ShardingError
 from ..shards.event_time_rules import EventTimeRule
 from .clean_columns import RUNS_MAX, check_columns, select_runs
@@ -240,7 +241,8 @@ class WarningMonitor:
         counted, faults = (0, {}) if counts is None else (counts.record_count, dict(counts.faults))
         inspection = None
         try:
-            inspection = await self.inspect_newest(local)
+            with without_ticket():
+                inspection = await self.inspect_newest(local)
         except (ShardingError, StoreError, OSError) as error:
             self._logger.warning("Cannot read the newest records of topic %r for warnings: %s", topic.name, error)
         except Exception:  # A query must not fail because its warnings do.

@@ -174,6 +174,30 @@ async def test_an_erasure_ends_the_cursors_of_its_topic_and_does_not_wait_for_th
         assert len(await fetch(connection, "FETCH ALL FROM later")) == 60
 
 
+async def test_an_erasure_ends_the_cursors_of_a_deleted_topic(tmp_path):
+    async with postgres_listener(tmp_path) as server, await server.connect() as connection:
+        await fill(server.node)
+        source = await server.node.create("u")
+        await server.node.append(source, 0, range(server.node.clock.now_ms() - 10, server.node.clock.now_ms()))
+        await connection.execute(f"DECLARE c CURSOR WITH HOLD FOR {EXPORTS[0]}")
+        await server.node.node.topic_admin.delete_topic("t")
+        assert len(await fetch(connection, "FETCH 1 FROM c")) == 1
+        await server.node.node.erasures.erase("u", b"k3")
+        await wait_for_erasure(server.node, source)
+        assert (await read_error(fetch(connection, "FETCH 1 FROM c"))).sqlstate == "57P03"
+
+
+async def test_the_inspection_that_all_queries_wait_for_takes_no_turn_of_one_user(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as node, AsyncExitStack() as turns:
+        topic, snapshots = await fill(node), node.services.snapshots
+        for _ in range(snapshots.turns.places.limit):
+            await turns.enter_async_context(snapshots.turns.take("busy"))
+        with snapshots.admission.open("busy"):
+            async with asyncio.timeout(20):
+                inspection = await node.services._monitor.inspect(node.services.topics.by_id[topic.topic_id.bytes])
+        assert inspection.size_bytes
+
+
 async def test_an_erasure_ends_a_flight_result_that_is_not_being_read(tmp_path):
     async with flight_listener(tmp_path) as server:
         await fill(server.node)
