@@ -38,7 +38,7 @@ class PendingTxnOffsets(msgspec.Struct, array_like=True, frozen=True):
     topics: tuple[TopicOffsets, ...]
 
 
-class _GroupSlotSnapshot(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
+class _GroupSlotSnapshot(msgspec.Struct, array_like=True, frozen=True):
     """`idle_since_ms` has only the marked groups, and needs data format 9."""
 
     groups: tuple[SavedGroup, ...]

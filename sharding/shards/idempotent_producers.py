@@ -43,7 +43,7 @@ class ProducerSequence(msgspec.Struct, frozen=True):
     record_count: int
 
 
-class ProducerState(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True):
+class ProducerState(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The sequence state of one producer. `batches` holds its last `RECENT_BATCHES_MAX` of this epoch, oldest first.
 
     `written_count` is the number of consecutive sequences, ending at the last one, that the epoch is known to have

@@ -88,6 +88,10 @@ class OpenTransactions:
         """Return the first offset of the producer's open transaction, or None if it has no records here."""
         return None if (existing := self._open.get(producer_id)) is None else existing.first_offset
 
+    def is_empty_in_epoch(self, producer_id: int, epoch: int) -> bool:
+        """Return whether the producer's open transaction began in this epoch, and has no records here."""
+        return (begun := self._begun.get(producer_id)) is not None and begun.epoch == epoch
+
     def reset_admission(self) -> None:
         """Reset the leader's view of open transactions to the committed state, as if no command were in flight."""
         self.admitted = {**self._begun, **self._open}

@@ -257,9 +257,10 @@ class Chain:
 
     def commit_marker(self, mark: MarkerBatch, segment: int, position: int) -> None:
         """Apply a committed transaction marker that is stored at this segment and position of the log."""
+        is_empty = self.transactions.is_empty_in_epoch(mark.producer_id, mark.epoch)
         ended = self.transactions.end(mark.producer_id, mark.base_offset, is_commit=mark.is_commit)
         greatest_ms = TIMESTAMP_MS_MIN if ended is None or not mark.is_commit else ended.greatest_ms
-        self.splits[-1].commit_marker(mark, greatest_ms, self.transactions)
+        self.splits[-1].commit_marker(mark, greatest_ms, self.transactions, is_empty_in_epoch=is_empty)
         if ended is not None:
             self.splits[-1].record_outcome(ended, is_commit=mark.is_commit)
         # The marker gets an empty time range, so that timestamp lookups skip it.

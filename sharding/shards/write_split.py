@@ -275,14 +275,18 @@ class WriteSplit:
             self.producers.add(append.sequenced, base_offset, pinned)
             self.admission.on_committed(header.producer_id)
 
-    def commit_marker(self, mark: MarkerBatch, greatest_ms: int, pinned: Container[int]) -> None:
+    def commit_marker(
+        self, mark: MarkerBatch, greatest_ms: int, pinned: Container[int], *, is_empty_in_epoch: bool
+    ) -> None:
         """Apply a committed transaction marker.
 
         `greatest_ms` is the highest timestamp of the records that it commits. Producers in `pinned` are never evicted.
         """
         self._advance(mark, mark.base_offset + 1)
         self.greatest_ms = max(self.greatest_ms, greatest_ms)
-        self.producers.begin_epoch(mark.producer_id, mark.epoch, pinned)
+        # Without records or a new epoch, a forgotten producer continues at a sequence that is still unknown.
+        if not is_empty_in_epoch or self.producers.get(mark.producer_id) is not None:
+            self.producers.begin_epoch(mark.producer_id, mark.epoch, pinned)
         self.admission.on_committed(mark.producer_id)
 
     def record_outcome(self, ended: OpenTransaction, *, is_commit: bool) -> None:

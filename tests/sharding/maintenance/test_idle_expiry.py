@@ -1,6 +1,7 @@
 """Idle producers and groups expire on all replicas, and nothing that is in use does."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -8,11 +9,12 @@ from raft.formats import CURRENT_RELEASE, Release
 from sharding.api.groups import CommittedOffset, ConsumerHeartbeat, JoinSpec
 from sharding.api.topics import NewTopic
 from sharding.api.transactions import OffsetCommitSpec
-from sharding.errors import GroupMaxSizeReachedError
+from sharding.errors import GroupMaxSizeReachedError, OutOfOrderSequenceError, StorageFullError
 from sharding.groups.commands import SweepGroups
 from sharding.groups.coordinator_state import GroupSlots, compute_slot
 from sharding.groups.values import TransactionRef
 from sharding.shards.commands.producers import SweepProducers
+from sharding.shards.shard import Shard
 from store.records.batches import Producer
 from tests.support.node_cluster import node_cluster, wall_ms
 from tests.support.transactions import TransactionalProducer
@@ -92,6 +94,29 @@ async def test_a_producer_expires_only_after_its_transaction_has_ended():
         assert list_producers(member)
         await cluster.until(lambda: not list_producers(member))
         assert (await producer.write(topic, 0, member.rows(b"b"), wall_ms())).base_offset == 2
+
+
+@pytest.mark.parametrize("raises_epoch", [False, True])
+async def test_a_forgotten_producer_continues_after_a_transaction_whose_only_batch_was_rejected(raises_epoch):
+    async with node_cluster(1, components=EXPIRING) as cluster:
+        topic, member = await create_topic(cluster), cluster[1]
+        producer = TransactionalProducer(member.node, "id")
+        await producer.init()
+        await producer.write(topic, 0, member.rows(b"a"), wall_ms())
+        await producer.end(is_commit=True)
+        await cluster.until(lambda: not list_producers(member))
+        with patch.object(Shard, "_check_log_accepts", side_effect=StorageFullError), pytest.raises(StorageFullError):
+            await producer.write(topic, 0, member.rows(b"b"), wall_ms())
+        await producer.end(is_commit=False, raises_epoch=raises_epoch)
+        await cluster.until(lambda: member.node.partitions.get(topic, 0).high_watermark == 3)
+        await asyncio.sleep(1)
+        if raises_epoch:
+            with (
+                patch.dict(producer._sequences, {(topic.topic_id.bytes, 0): 1}),
+                pytest.raises(OutOfOrderSequenceError),
+            ):
+                await producer.write(topic, 0, member.rows(b"c"), wall_ms())
+        assert (await producer.write(topic, 0, member.rows(b"b"), wall_ms())).base_offset == 3
 
 
 async def test_groups_with_members_pending_offsets_or_the_state_of_an_app_do_not_expire():
