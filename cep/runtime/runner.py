@@ -408,6 +408,12 @@ class Runner(Service):
             return
         self._running = asyncio.current_task()
         membership = self._start_watchdog()
+        try:
+            await self._read_until_stopped(membership)
+        finally:
+            membership.consumer = None  # After a crash, the program may run on without stopping this service.
+
+    async def _read_until_stopped(self, membership: Membership) -> None:
         while not self.should_stop:
             try:
                 await self._read(await self._open(membership))

@@ -68,7 +68,11 @@ class Watchdog:
         """Build the report that is published until the worker's loop can build another. Call this on that loop."""
         if self._make_outbox is not None:
             self._is_report_due = False
-            self._report = self._make_report()
+            try:
+                self._report = self._make_report()
+            except Exception as error:  # noqa: BLE001 - no error in a report may stop the app
+                log.info("%s cannot build its status report: %r", self._group, error)
+                self._report = None
 
     def _answer_ping(self) -> None:
         self._is_ping_pending = False

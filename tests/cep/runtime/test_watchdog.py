@@ -121,6 +121,22 @@ async def test_a_call_that_outlasts_the_session_and_a_rebalance_is_not_repeated(
         database.close()
 
 
+async def test_a_worker_that_has_crashed_leaves_its_group_although_its_program_runs_on(node: NodeProcess) -> None:
+    produce(node, "crashed")
+    async with run_worker(make_counts(node, "crashed", lambda _: 1 / 0, broker_max_poll_interval=2.0)) as runner:
+        await until_true(lambda: runner.crash_reason)
+        await until_true(lambda: not describe_group(node, "crashed")["member_count"])
+
+
+async def test_an_error_in_a_status_report_does_not_stop_the_app(
+    node: NodeProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cep.runtime.runner.build_report", lambda *_, is_over: None if is_over else 1 / 0)
+    produce(node, "unreported")
+    async with run_worker(make_counts(node, "unreported", lambda _: True)) as runner:
+        assert len(await rows(node, runner, "unreported-out", 3)) == 3
+
+
 @pytest.mark.system
 async def test_a_worker_that_hangs_is_stalled_until_a_standby_has_taken_over(
     node: NodeProcess, monkeypatch: pytest.MonkeyPatch
