@@ -44,7 +44,8 @@ class SourceTopic:
             raise TopicError(
                 f"Cannot read the settings of topic {self.name}. A backup needs the DescribeConfigs permission on it."
             )
-        self.configs: Mapping[str, str] = cast("dict[str, str]", description["configs"]) | _read_held(description)
+        self.configs = cast("Mapping[str, str]", description["configs"])
+        self.inheritable_configs = {**self.configs, **_read_held(description)}
         # For each partition, the log start to which retention or DeleteRecords have moved while it was read.
         self.moved_log_starts: dict[int, int] = {}
 

@@ -316,7 +316,8 @@ class TopicSaver:
 
     def _effective_configs(self, history: HistoryState | None) -> dict[str, str]:
         """Return the settings, with the retention that the topic got from its cluster's defaults written out."""
-        own, configs = self.source.configs, dict(self.source.configs)
+        own = self.source.inheritable_configs
+        configs = dict(own)
         if self.source.retention_ms != -1:
             configs["retention.ms"] = str(self.source.retention_ms)
         default_ms = SAME_AS_TOPIC if history is None else history.default_retention_ms

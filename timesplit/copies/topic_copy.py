@@ -218,7 +218,7 @@ class _TopicCopy:
     def _create_target(self) -> Row:
         source = self._source
         history_ms = source.read_history().default_retention_ms if source.has_readable_history() else SAME_AS_TOPIC
-        own = source.configs
+        own = source.inheritable_configs
         if get_int_config(own, "lateness.ms") == LONG_MAX:
             # The source may be an unfinished copy, whose temporary settings must not become permanent.
             state = CopyJournal(self._kafka, source.name, source.topic_id).state

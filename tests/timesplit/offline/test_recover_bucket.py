@@ -41,6 +41,7 @@ from .test_recover_remote import EVICTED
 SCHEMA = record_schema(n="long")
 DELETED, ERASED = 100, 103
 EVENTS = [one for one in batch(1, 2, 3) if one not in {DELETED, ERASED}]
+UNLIMITED_HISTORY = {"history.retention.ms": "-1"}
 URL = ("--remote-url", MemoryBucket().url)
 
 
@@ -116,7 +117,8 @@ async def build_stages(stages: Stages) -> None:
         await capture("early")
         copy_running(stages.folder / "node3", stages.folder / "early")
         await admin.delete_topic("gone")
-        await admin.create_topic(NewTopic(name="later", configs={"retention.ms": "12345678"}))
+        await admin.create_topic(NewTopic(name="later", configs={"retention.ms": "12345678", **UNLIMITED_HISTORY}))
+        await admin.set_topic_configs("later", dict.fromkeys(UNLIMITED_HISTORY))
         stages.schema_id = await RegistryClient(assembly).register("t-value", SCHEMA)
         with hold_runs():
             await insert(node, "p", batch(2))
@@ -196,6 +198,8 @@ async def test_the_cluster_has_what_the_bucket_knows_and_changes_no_object(stage
         assert await read_view(node) == stages.view
         assert {one.has_field_ids for one in node.streams.get("t").describe_sealed_splits()} == {True}
         assert node.catalog.find_topic("later").configs["retention.ms"] == "12345678"
+        retention = node.topic_admin.describe_retention(node.topics.get("later"))
+        assert (retention.history.age_ms, retention.next_history.age_ms) == (-1, 12345678)
         assert (await RegistryClient(assembly).get(f"/schemas/ids/{stages.schema_id}"))["schema"] == SCHEMA
         await insert(node, "local", [ERASED])
         assert await consume(node, "local") == (batch(1) if has_survivor else [ERASED])
