@@ -28,7 +28,7 @@ from gateway.http.parameters import (
 from sharding.api.buffers import Ack, Flushed
 from sharding.api.consistency import ConsistencyLevel
 from sharding.api.streams import LeaseResult, SplitDescription, WatermarkDescription
-from sharding.api.topics import NewTopic, Topic
+from sharding.api.topics import NewTopic, Topic, TopicRetention
 from sharding.cluster.view_names import split_view_name
 from sharding.errors import InvalidRequestError, ShardingError, UnknownPartitionError, UnknownTopicError
 from sharding.services.alter_topic import TopicChanges
@@ -339,4 +339,5 @@ def _to_topic(found: JsonObject) -> Topic:
         schema=None if attributes is None else Schema.of(attributes, aggregates, indexes),
         retention_ms=msgspec.convert(found["retention_ms"], int),
         is_materialized=bool(found.get("is_materialized")),
+        retention=msgspec.convert(found.get("retention"), TopicRetention | None),
     )

@@ -164,16 +164,16 @@ class _EmbeddedNode:
             closing.close()
 
     def create_topic(self, spec: NewTopic) -> Topic:
-        return self._call(lambda: self._core.node.topic_admin.create_topic(spec))
+        return self._call(lambda: self._core.create_topic(spec))
 
     def topic(self, name: str) -> Topic:
-        return self._call(_to_async(lambda: self._core.node.topics.get(name)))
+        return self._call(_to_async(lambda: self._core.describe(self._core.node.topics.get(name))))
 
     def topics(self) -> list[Topic]:
-        return self._call(_to_async(self._core.node.topics.all))
+        return self._call(_to_async(lambda: [self._core.describe(one) for one in self._core.node.topics.all()]))
 
     def alter_topic(self, name: str, changes: TopicChanges) -> Topic:
-        return self._call(lambda: alter_topic(self._core.node, name, changes))
+        return self._call(lambda: self._core.alter_topic(name, changes))
 
     def propose(self, topic: str) -> Proposal:
         return self._call(lambda: self._core.propose(topic))
@@ -258,6 +258,15 @@ class _Core:
     async def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> tuple[list[Outcome], int]:
         result = await self.inserts.insert_batches(self.node.topics.get(topic), records, ack, is_upload=True)
         return result.to_list(), result.lateness.late_count
+
+    def describe(self, topic: Topic) -> Topic:
+        return replace(topic, retention=self.node.topic_admin.describe_retention(topic))
+
+    async def create_topic(self, spec: NewTopic) -> Topic:
+        return self.describe(await self.node.topic_admin.create_topic(spec))
+
+    async def alter_topic(self, name: str, changes: TopicChanges) -> Topic:
+        return self.describe(await alter_topic(self.node, name, changes))
 
     async def events(self, topic: str, query: EventsQuery, consistency: Consistency) -> "pa.Table":
         import pyarrow as pa

@@ -49,6 +49,9 @@ class Topic:
 
     `retention_ms`, `history_retention_ms` and `recovery_ms` are the defaults that apply if `configs` does not set them.
     `reads_header_ids` is the default of `schema.ids.headers`, which `schema` does not reflect.
+
+    A `Database` also fills in `retention`, unless its node is of an older release. `retention.records` and
+    `retention.history` are the limits in force, each with `age_ms` and `size_bytes`, where -1 means unlimited.
     """
 
     topic_id: UUID
@@ -63,6 +66,7 @@ class Topic:
     recovery_ms: int = 0
     reads_header_ids: bool = field(default=True, compare=False)
     is_materialized: bool = False
+    retention: TopicRetention | None = field(default=None, compare=False)
 
     @property
     def is_internal(self) -> bool:

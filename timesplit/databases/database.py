@@ -209,7 +209,8 @@ class Database:
         )
         before = self._node.topic(_check_topic_name(name)).schema if changes.schema else None
         changed = self._node.alter_topic(_check_topic_name(name), changes)
-        issue_insert_warnings(list_dropped_parts(before, changed.schema))
+        pending = changed.retention.pending_deletion if settings and changed.retention else None
+        issue_insert_warnings([*list_dropped_parts(before, changed.schema), *([pending.message] if pending else [])])
         return changed
 
     def propose(self, topic: str, *, apply: bool = False) -> Proposal:

@@ -514,6 +514,19 @@ def test_aggregates_of_timestamps_have_native_types_on_request(database):
     assert found["sum(n)"].type == database.aggregate("native-aggregates", "max(at)")["max(at)"].type == pa.int64()
 
 
+def test_a_topic_has_both_effective_limits_and_a_delayed_deletion_is_reported(database: timesplit.Database) -> None:
+    configs = {"retention.bytes": 0, "history.retention.bytes": -1}
+    retention = database.create_topic("held", schema=SCHEMA, configs=configs).retention
+    assert (retention.records.size_bytes, retention.history.size_bytes, retention.next_history) == (0, -1, None)
+    for timestamp_ms in (T0, T0 + 1):
+        database.insert("held", [timesplit.Record({"qty": 1}, timestamp=timestamp_ms)])
+        database.seal("held")
+    with pytest.warns(DataWarning, match="history.retention.bytes=-1"):
+        retention = database.alter_topic("held", configs={"history.retention.bytes": None}).retention
+    assert (retention.history.size_bytes, retention.next_history.size_bytes) == (-1, 0)
+    assert [one.retention for one in database.topics() if one.name == "held"] == [retention]
+
+
 def test_a_closed_database_raises_closed_error(database: timesplit.Database) -> None:
     """This test must come last, because it closes the shared database."""
     database.close()
