@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 INTERRUPT_S: Final = 0.05
+MORE_MEMORY: Final = "raise sql_memory_bytes, and memory_bytes_max to at least four times that"
 RELEASE_S: Final = 0.1
 """The time that the worker gets to free the memory of a closed connection."""
 ABANDON_S: Final = 10.0
@@ -125,7 +126,7 @@ class StatementExecutor:
             max(idle, key=lambda one: counts[one.user]).cancel(
                 QueryTooLargeError(
                     "The query was stopped, because other users need the memory for SQL that it held. Keep fewer"
-                    " cursors open, or raise sql_memory_bytes."
+                    f" cursors open, or {MORE_MEMORY}."
                 )
             )
             await asyncio.sleep(RELEASE_S)
@@ -178,12 +179,12 @@ class StatementExecutor:
                 if error.fault is SqlFault.MEMORY and SPILL_LIMIT in message:
                     raise QueryTooLargeError(
                         "The statement needs more memory than is available for SQL, and more disk space than it may"
-                        " use for the rest. Narrow the query, free disk space, or raise sql_memory_bytes."
+                        f" use for the rest. Narrow the query, free disk space, or {MORE_MEMORY}."
                     ) from error
                 if error.fault is SqlFault.MEMORY:
                     raise QueryTooLargeError(
-                        "The statement needs more memory than is available for SQL. Narrow the query, or raise"
-                        " sql_memory_bytes. Each partition of a window function must fit in memory."
+                        "The statement needs more memory than is available for SQL. Lists and the partitions of window"
+                        f" functions cannot spill to disk. Narrow the query, or {MORE_MEMORY}."
                     ) from error
                 if error.fault is SqlFault.SIZE:
                     raise QueryTooLargeError(message) from error

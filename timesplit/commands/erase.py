@@ -74,8 +74,9 @@ def command(
         click.echo(
             f"Backups {'still have the records' if has_found else 'may have older records with this key'}. The next"
             " `timesplit backup` into each location erases them from all its generations. Backups keep deleted"
-            " topics, such as dropped materialized views. If one has this data without the key, find its id with"
-            " `timesplit backup LOCATION --list`, and run `timesplit backup LOCATION --forget TOPIC_ID`."
+            " topics, such as dropped materialized views. If such a topic has the data in its values, take a"
+            " backup, find the topic's id with `timesplit backup LOCATION --list`, and run"
+            " `timesplit backup LOCATION --forget TOPIC_ID`."
         )
         _show_versioned(versioned)
         if unknown_count:
@@ -186,8 +187,10 @@ def _warn_of_views(topic: str, views: Sequence[Row]) -> None:
                 else f"it has rows from a deleted topic, which may have been a materialized view of {topic}"
             )
             advice = (
-                "If they have personal data, erase their keys there. Or drop it, create it again, repeat this erasure,"
-                " and remove the dropped one from each backup with `timesplit backup LOCATION --forget TOPIC_ID`."
+                "If its rows have personal data, drop it, create it again, repeat this erasure, and remove the dropped"
+                " one from each backup with `timesplit backup LOCATION --forget TOPIC_ID`. Once is enough, although"
+                " the repeated erasure shows this warning too. If its rows have a `_key` of their own, you can erase"
+                " that there instead."
             )
             click.echo(f"{subject} is not covered, because {reason}. {advice}", err=True)
         if one["is_synced"]:

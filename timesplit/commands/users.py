@@ -73,6 +73,7 @@ def remove(name: str, address: NodeTarget, *, is_json: bool) -> None:
         show_json({"removed": name})
     else:
         click.echo(f"Removed user {name}.")
+        click.echo("Any materialized views of this user stop until someone runs CREATE OR REPLACE.", err=True)
 
 
 def _read_new_password(name: str, file: TextIO | None) -> str:
