@@ -27,6 +27,7 @@ from ..api.partitions import PartitionsApi
 from ..api.topics import Topic, TopicsApi
 from ..cluster.shard_access import ShardAccess
 from ..errors import UnknownTopicError, UnknownTopicIdError
+from ..groups.consumer_lag import expects_commits
 from ..groups.coordinator_state import GroupSlot, GroupSlots
 from ..groups.lag_history import RETENTION_MS, LagHistory, LagPoint, SavedLagHistory
 from ..groups.subscriptions import CONSUMER_PROTOCOL, read_assignment
@@ -243,10 +244,12 @@ class ConsumerLagTracker:
         """Return the partitions of a group's members by topic, as of the last stored assignment."""
         assigned: dict[str, list[int]] = {}
         classic, state = group.slot.find_classic_group(group.group_id), group.slot.find_consumer_group(group.group_id)
-        for member in classic.members if classic is not None and classic.protocol_type == CONSUMER_PROTOCOL else ():
-            with suppress(ValueError):
-                for name, partition in read_assignment(member.assignment):
-                    assigned.setdefault(name, []).append(partition)
+        if classic is not None and classic.protocol_type == CONSUMER_PROTOCOL:
+            for member in classic.members:
+                with suppress(ValueError):
+                    for name, partition in read_assignment(member.assignment):
+                        if expects_commits(group.group_id, classic.protocol, name):
+                            assigned.setdefault(name, []).append(partition)
         for member in state.members.values() if state is not None else ():
             for topic_id, partition in sorted(member.assigned | member.revoking | member.target):
                 with suppress(UnknownTopicIdError):

@@ -24,7 +24,7 @@ from sharding.errors import (
     UnknownTopicError,
     UnknownTopicIdError,
 )
-from sharding.groups.consumer_lag import consumer_lag
+from sharding.groups.consumer_lag import consumer_lag, expects_commits
 from sharding.groups.subscriptions import CONSUMER_PROTOCOL, read_assignment
 from sharding.services.consumer_lag import ConsumerLagTracker
 from sharding.services.partition_lag import ConsumerLag
@@ -105,6 +105,7 @@ class GroupEndpoints:
         members = [self._assigned_json(one, is_visible) for one in group.assigned]
         members = members or [_classic_json(group, one, is_visible) for one in group.members]
         assigned = {one for member in members for one in _list_partitions(member)}
+        assigned = {one for one in assigned if expects_commits(group_id, group.protocol, one[0])}
         stored = {one for one in (*committed, *pending) if is_visible(one[0])}
         ranges = await self._list_ranges(sorted(stored | assigned))
         for topic_partition in sorted({*stored, *ranges}):

@@ -108,6 +108,10 @@ def test_a_table_loses_no_update_when_workers_join_stop_and_are_killed(
     with ExitStack() as stack:
         first = start_worker("first")
         add_window("first")
+        group, changelog = node.get_json(f"/api/v1/groups/app-{topic}"), f"app-{topic}-starts-changelog"
+        assert changelog in group["members"][0]["assigned"]
+        assert changelog not in {one["topic"] for one in group["offsets"]}, "Faust never commits there."
+        assert node.get_json(f"/api/v1/topics/{changelog}/groups")["groups"] == []
         second = start_worker("second")
         add_window("second")
         first.send_signal(signal.SIGTERM)

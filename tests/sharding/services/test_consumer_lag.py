@@ -72,7 +72,7 @@ async def test_time_lag_is_measured_from_the_first_unread_event(tmp_path: Path) 
         assert await read_lags(tracker) == {}
 
 
-async def join(cluster: NodeCluster, group_id: str, protocol: str, assignment: bytes | None = None) -> None:
+async def join(cluster: NodeCluster, group_id: str, protocol: str, assignment=None, assignor="range") -> None:
     """Add a member that owns both partitions of topic `t`."""
     groups = cluster.node(1).groups
     if protocol == "consumer":
@@ -81,7 +81,8 @@ async def join(cluster: NodeCluster, group_id: str, protocol: str, assignment: b
         return
     spec = JoinSpec(
         group_id=group_id, member_id="", instance_id=None, client_id="c", client_host="h", session_timeout_ms=600_000,
-        rebalance_timeout_ms=600_000, protocol_type="consumer", protocols=[("range", b"")], needs_known_member_id=False,
+        rebalance_timeout_ms=600_000, protocol_type="consumer", protocols=[(assignor, b"")],
+        needs_known_member_id=False,
     )  # fmt: skip
     joined = await groups.join(spec)
     assignment = assignment or encode_assignment([("t", 0), ("t", 1), ("t", -1), ("t", 2), ("missing", 0)], 0)
@@ -130,6 +131,20 @@ async def test_assigned_partitions_without_a_commit_count_from_their_log_start(t
             ("never", "t", ConsumerLag(5, 8_000, 1_000)),
             ("partly", "t", ConsumerLag(3, 8_000, 1_000)),
         ]
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("assignor", ["faust", "range"])
+async def test_only_the_own_changelogs_of_a_faust_app_have_no_lag(tmp_path: Path, assignor: str) -> None:
+    sources, own = ["g-orders", "other-counts-changelog"], ["g-counts-changelog", "g-__assignor-__leader"]
+    async with node_cluster(1) as cluster:
+        for name in sources + own:
+            await cluster.node(1).topic_admin.create_topic(NewTopic(name=name, partitions=1))
+            await cluster.append(name, b"a", ts=1_000)
+        await join(cluster, "g", "classic", encode_assignment([(name, 0) for name in sources + own], 0), assignor)
+        lags = await read_lags(make_tracker(cluster, 1, tmp_path, ShiftedClock()))
+        expected = sources if assignor == "faust" else sources + own
+        assert {name: one.lag for name, one in lags.items()} == dict.fromkeys(expected, 1)
 
 
 @pytest.mark.parametrize(("left_ms", "behind_ms"), [(1_000, 8_000), (TIMESTAMP_MS_MIN + 1, TIMESTAMP_MS_MAX)])
