@@ -72,8 +72,7 @@ def remove(name: str, address: NodeTarget, *, is_json: bool) -> None:
     if is_json:
         show_json({"removed": name})
     else:
-        click.echo(f"Removed user {name}.")
-        click.echo("Any materialized views of this user stop until someone runs CREATE OR REPLACE.", err=True)
+        click.echo(f"Removed user {name}. Its materialized views, if any, stop until someone runs CREATE OR REPLACE.")
 
 
 def _read_new_password(name: str, file: TextIO | None) -> str:

@@ -44,7 +44,7 @@ def test_a_user_s_password_comes_from_a_file_the_environment_or_standard_input(
     listed = run("users")
     assert [line.split()[0] for line in listed.out.splitlines()] == ["name", "ann", "root"]
     assert "super user" in listed.out
-    assert run("users", "rm", "ann").out == "Removed user ann.\n"
+    assert run("users", "rm", "ann").out.startswith("Removed user ann.")
     assert "'ann' does not exist" in run("users", "remove", "ann").err
     # Neither the node's log nor its data files contain a password.
     for content in [served.log.read_bytes(), *read_files(served.data, "**/*", Path.read_bytes).values()]:
