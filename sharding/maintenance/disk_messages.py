@@ -50,9 +50,9 @@ ADVICE: Final = {
     "exported": "{topic}: {size} are held only by Iceberg tables. `timesplit export iceberg {topic}` deletes the files"
     " that left a table more than a day ago, and purging a table deletes all of its files.",
     "unsealed": (
-        "{topic}: {size} are retained until its events are sealed into Parquet files. To have them sealed and freed,"
-        " lower retention.bytes, with history.retention.bytes=-1 to keep the events. Run `timesplit splits {topic}` to"
-        " see the progress."
+        "{topic}: {size} are retained until its events are sealed into Parquet files. To free them, first lower"
+        " retention.bytes if you have not yet, with history.retention.bytes=-1 to keep the events. Then run `timesplit"
+        " splits {topic} --seal`, which makes the events final, so that older ones that arrive afterwards are late."
     ),
     "follower": "{size} are retained for a lagging replica. Run `timesplit cluster` to see which one.",
     "dead": "{size} were deleted and will be freed automatically, usually within two minutes.",

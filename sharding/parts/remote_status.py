@@ -29,7 +29,7 @@ from ..runtime.expiring_cache import ExpiringCache
 from ..runtime.replica_calls import PartUnavailableError, gather_all
 from ..streams.local_topics import LocalTopic
 from ..streams.record_samples import RecordSampler
-from ..streams.stream import describe_historic
+from ..streams.stream import count_carried, describe_historic
 from ..streams.warning_monitor import PAUSE_MIN_S, SMALL_RECORDS_MAX, WarningMonitor
 from .messages import (
     READ_STATUS,
@@ -134,7 +134,8 @@ class RemoteStatus:
         for split in (one for partition in partitions for one in partition.splits):
             if not published or split.number > published[-1].number:
                 unsealed.setdefault(split.number, []).append(split)
-        return [*historic, *(_merge_splits(splits) for _, splits in sorted(unsealed.items()))]
+        merged = [_merge_splits(splits) for _, splits in sorted(unsealed.items())]
+        return [*historic, *count_carried(merged, published[-1] if published else None)]
 
     async def describe_watermark(self, local: LocalTopic) -> WatermarkDescription:
         if not self.is_spread(local):

@@ -246,7 +246,8 @@ class TopicStream:
             )
             for manifest in self._local.history.published
         ]
-        return [*historic, *(describe_live(chains, number) for number in self.unsealed_numbers())]
+        unsealed = [describe_live(chains, number) for number in self.unsealed_numbers()]
+        return [*historic, *count_carried(unsealed, self._local.history.last_published)]
 
     def watermark(self) -> WatermarkDescription:
         topic = self._local.topic
@@ -587,6 +588,21 @@ def describe_historic(
         first_number=manifest.numbers.start,
         has_schema=has_indexes and is_decoded_alike and declared.items() <= dict(manifest.attributes).items(),
     )
+
+
+def count_carried(unsealed: Sequence[SplitDescription], last: SplitManifest | None) -> list[SplitDescription]:
+    """Add the events that the last seal carried over to the count of the oldest unsealed split.
+
+    That seal's cut can lie beyond its split's end. The records in between are sealed or carried, so they are deducted.
+    """
+    if last is None:
+        return [*unsealed]
+    change = sum(one.carried_count for one in last.parts) - (sum(last.last_tick.cut) - sum(last.end_offsets))
+    counted: list[SplitDescription] = []
+    for split in unsealed:
+        counted.append(replace(split, count=max(0, split.count + change)))
+        change = min(0, split.count + change)
+    return counted
 
 
 def describe_live(chains: Sequence[Chain], number: int) -> SplitDescription:

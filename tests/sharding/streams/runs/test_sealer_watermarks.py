@@ -4,6 +4,7 @@ import asyncio
 from unittest.mock import Mock
 
 from sharding.api.topics import NewTopic
+from sharding.maintenance.disk_messages import UsageEntry, make_advice
 from store.index.tick_emission import ViewKind
 from tests.support.backup_nodes import backup_nodes
 from tests.support.environments import merge_in_thread
@@ -60,6 +61,23 @@ async def test_a_seal_that_meets_an_automatic_one_makes_the_newest_events_histor
         await sealing
         assert watermark_ms(node) >= newest_ms
         assert sum(one.count for one in node.node.streams.get("t").splits() if one.state == "historic") == 2
+
+
+async def test_the_open_split_counts_carried_events_until_the_advised_seal_releases_their_records(tmp_path):
+    clock = FakeClock()
+    async with time_node(tmp_path, clock) as node:
+        topic = await node.create(partitions=1, idle_ms="3600000", lateness_ms="5000")
+        newest_ms, stream = clock.now_ms() - 50_000, node.node.streams.get("t")
+        await node.append(topic, 0, [newest_ms - 10_000, newest_ms - 1, newest_ms])
+        await node.services.sealer.end_split(topic.topic_id.bytes)
+        await node.until(stream.describe_sealed_splits)
+        assert [(one.state, one.count) for one in await stream.describe_splits()] == [("historic", 1), ("open", 2)]
+        assert node.node.maintenance.find_sealed_end(topic.topic_id.bytes, 0) == 1
+
+        assert "`timesplit splits t --seal`" in make_advice([UsageEntry("t", "pack", "unsealed", 1)])[0]
+        await seal(node)
+        assert [one.count for one in await stream.describe_splits()] == [1, 2, 0]
+        await node.until(lambda: node.node.maintenance.find_sealed_end(topic.topic_id.bytes, 0) == 3)
 
 
 async def test_a_topic_that_gets_its_schema_after_its_last_record_gets_a_watermark(tmp_path):
