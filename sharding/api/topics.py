@@ -96,7 +96,7 @@ class TopicRetention:
     """The limits that are in force for a topic's records and for its Parquet history.
 
     While a shorter limit is delayed, `next_history` applies from `next_history_ms` on, and `pending_deletion` has the
-    history that it will delete, if any.
+    history that it will delete at that time, which may be 0 bytes.
     """
 
     records: RetentionLimit

@@ -17,9 +17,9 @@ from ..errors import ShardingError
 from ..streams.local_topics import LocalTopic, LocalTopics
 from ..streams.runs.expiry import describe_splits
 from ..streams.runs.retention import HistoryBounds, SealedSplit, find_first_retained
-from ..topics.configs import is_tiered
+from ..topics.configs import is_tiered, makes_runs
 from ..topics.history_limits import HistoryHold, Limits, compute_history_limits, compute_record_limits
-from .disk_messages import format_size
+from .disk_messages import RetentionLimits, format_size
 
 REMINDER_MS: Final = 3_600_000
 
@@ -52,9 +52,10 @@ class DeletionForecast:
         )
 
     def list_led_pending(self) -> list[tuple[TopicRecord, HistoryDeletion]]:
-        """Return the pending deletions of the topics that this node leads."""
+        """Return the pending deletions of the topics that this node leads, except for those without history."""
         held = (one for one in self._catalog.topics.values() if one.history_hold is not None)
         led = [one for one in held if self._topics.find_led(one.topic_id) is not None]
+        led = [one for one in led if (local := self._topics.find_local(one.topic_id)) and _has_events(local)]
         return [(one, deletion) for one in led if (deletion := self.find_pending(one)) is not None]
 
     async def log_reminders(self) -> None:
@@ -67,7 +68,7 @@ class DeletionForecast:
                 self._logger.warning("%s", deletion.message)
 
     def find_pending(self, record: TopicRecord) -> HistoryDeletion | None:
-        """Return the history that is deleted when the topic's hold ends, if there is any."""
+        """Return the history that is deleted when the topic's hold ends, which may be nothing yet."""
         hold = record.history_hold and record.find_hold(self._now_ms())
         if hold is None or (local := self._topics.find_local(record.topic_id)) is None:
             return None
@@ -89,12 +90,16 @@ class DeletionForecast:
         dropped = self._list_dropped(local, old, new, now_ms, evicted_end) if old != new or evicted_end else []
         is_same = compute_history_limits(before) == compute_history_limits(after)
         hold = None if is_same else after.find_hold(now_ms)
-        found = _summarize(after.name, dropped, None), hold and self._predict_pending(local, after, hold)
+        found = _summarize_immediate(after.name, dropped), hold and self._predict_pending(local, after, hold)
         return [one for one in found if one is not None]
 
     def _predict_pending(self, local: LocalTopic, record: TopicRecord, hold: HistoryHold) -> HistoryDeletion | None:
+        """Return None for a topic that neither has nor gets Parquet files, because its hold has no effect."""
+        if not makes_runs(record.configs) and not _has_events(local):
+            return None
         old, new = compute_history_limits(record, hold), compute_history_limits(record)
-        return _summarize(record.name, self._list_dropped(local, old, new, hold.until_ms), hold)
+        dropped = self._list_dropped(local, old, new, hold.until_ms)
+        return _summarize_hold(record, hold, dropped, local.history.published)
 
     def _list_dropped(
         self, local: LocalTopic, old: Limits, new: Limits, at_ms: int, evicted_end: int = 0
@@ -110,22 +115,43 @@ class DeletionForecast:
         return [one for one in manifests if first <= one.number < max(end, evicted_end)]
 
 
-def _summarize(name: str, manifests: Sequence[SplitManifest], hold: HistoryHold | None) -> HistoryDeletion | None:
-    if not (event_count := sum(one.row_count for one in manifests)):
-        return None
-    size_bytes = sum(one.size_bytes for one in manifests)
+def _has_events(local: LocalTopic) -> bool:
+    return any(one.row_count for one in local.history.published)
+
+
+def _format_history(name: str, manifests: Sequence[SplitManifest]) -> str:
+    """Describe splits of which at least one has events."""
     newest_ms = max(one.span.end_ms - 1 for one in manifests if one.row_count)
-    subject = (
-        f"{format_size(size_bytes)} of the Parquet history of topic {name} ({event_count:,} events, up to"
-        f" {format_timestamp_ms(newest_ms)})"
+    return (
+        f"{format_size(sum(one.size_bytes for one in manifests))} of the Parquet history of topic {name}"
+        f" ({sum(one.row_count for one in manifests):,} events, up to {format_timestamp_ms(newest_ms)})"
     )
-    if hold is None:
-        return HistoryDeletion(size_bytes, event_count, None, f"The change deletes {subject} within a minute.")
+
+
+def _summarize_immediate(name: str, dropped: Sequence[SplitManifest]) -> HistoryDeletion | None:
+    if not (event_count := sum(one.row_count for one in dropped)):
+        return None
+    message = f"The change deletes {_format_history(name, dropped)} within a minute."
+    return HistoryDeletion(sum(one.size_bytes for one in dropped), event_count, None, message)
+
+
+def _summarize_hold(
+    record: TopicRecord, hold: HistoryHold, dropped: Sequence[SplitManifest], published: Sequence[SplitManifest]
+) -> HistoryDeletion:
+    name, due = record.name, format_timestamp_ms(hold.until_ms)
+    event_count = sum(one.row_count for one in dropped)
+    if event_count:
+        effect = f"{_format_history(name, dropped)} will be deleted at that time"
+    elif any(one.row_count for one in published):
+        effect = f"Nothing is due at that time, but the existing {_format_history(name, published)} expire later"
+    else:
+        effect = "The topic has no history yet, so nothing is due at that time"
     held = hold.list_held()
     options = " ".join(f"--config {setting}={limit}" for setting, limit in held.items())
     message = (
-        f"{subject} will be deleted at {format_timestamp_ms(hold.until_ms)}, because a change of settings shortens the"
-        f" history's limit. Setting {' and '.join(held)} decides at once, either way: a shorter limit deletes the"
-        f" history now, and `timesplit topics alter {name} {options}` keeps it."
+        f"A change of settings shortens the Parquet history of topic {name}: from {due}, it is"
+        f" {RetentionLimits(*compute_history_limits(record))}. {effect}. Setting {' and '.join(held)} decides at once,"
+        f" either way: a shorter limit applies now, and `timesplit topics alter {name} {options}` keeps the history."
     )
+    size_bytes = sum(one.size_bytes for one in dropped) if event_count else 0
     return HistoryDeletion(size_bytes, event_count, hold.until_ms, message)

@@ -61,8 +61,14 @@ FIRING = {
         },
     ),
     "TimesplitHistoryDeletionPending": (
-        {'timesplit_history_pending_deletion_bytes{topic="t"}': "0x178 4096x2"},
-        {'timesplit_history_pending_deletion_bytes{topic="t"}': "4096x178 0x2"},
+        {
+            'timesplit_history_pending_deletion_bytes{topic="t"}': "0x180",
+            'timesplit_history_limit_delayed{topic="t"}': "0x178 1x2",
+        },
+        {
+            'timesplit_history_pending_deletion_bytes{topic="t"}': "4096x178 0x2",
+            'timesplit_history_limit_delayed{topic="t"}': "1x178 0x2",
+        },
     ),
     "TimesplitMemoryFull": ({"timesplit_memory_state": "4x180"}, {"timesplit_memory_state": "2x180"}),
     "TimesplitTooManyGroups": (

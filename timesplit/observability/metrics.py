@@ -243,6 +243,12 @@ def collect_topic_metrics(node: Node) -> Iterable[MetricSample]:
             value=size_bytes,
             labels={"topic": name},
         )
+        yield MetricSample(
+            name="history_limit_delayed",
+            help="1 while a shorter limit waits to apply to existing Parquet history.",
+            value=int(name in pending),
+            labels={"topic": name},
+        )
 
 
 def collect_disk_metrics(node: Node) -> Iterable[MetricSample]:

@@ -132,6 +132,7 @@ def test_the_command_line_reports_a_delayed_deletion_and_its_advice_keeps_the_hi
     assert (deletion["event_count"], deletion["due_ms"]) == (10, retention["next_history_ms"])
     metrics = held.running[0].get("/metrics", accept="text/plain").decode()
     assert float(re.search(r'history_pending_deletion_bytes{topic="t"} (.+)', metrics)[1]) == deletion["size_bytes"]
+    assert re.search(r'history_limit_delayed{topic="t"} 1', metrics)
     described = held.run("topics", "describe", "t")
     assert deletion["message"] in reported
     assert deletion["message"] in described

@@ -106,6 +106,31 @@ async def test_the_history_outlives_a_restart_and_further_changes_and_expires_af
         assert not node.node.maintenance.forecast.list_led_pending()
 
 
+async def test_a_hold_is_reported_although_the_history_expires_only_after_its_end(tmp_path, caplog):
+    async with time_node(tmp_path, FakeClock()) as node:
+        topic, admin = await create_old_history(node), node.node.topic_admin
+        (deletion,) = await admin.set_topic_configs("t", {"retention.ms": str(60 * DAY_MS)})
+        assert (deletion.size_bytes, deletion.event_count, deletion.due_ms) == (0, 0, node.clock.now_ms() + HOLD_MS)
+        assert all(fact in deletion.message for fact in ("60 days", "6 events", f"{AGE}=-1"))
+        assert admin.describe_retention(topic).pending_deletion == deletion
+        assert [one for _, one in node.node.maintenance.forecast.list_led_pending()] == [deletion]
+        await node.services.expiry.check()
+        assert list_warnings(caplog) == [deletion.message] * 2
+
+
+async def test_a_stream_without_history_reports_its_hold_once_and_a_plain_topic_never(tmp_path, caplog):
+    async with time_node(tmp_path, FakeClock()) as node:
+        admin = node.node.topic_admin
+        await node.create()
+        await admin.create_topic(NewTopic(name="plain", partitions=1, is_from_kafka=True))
+        await admin.set_topic_configs("t", {"retention.ms": str(DAY_MS), AGE: "-1"})
+        (deletion,) = await admin.set_topic_configs("t", {AGE: None})
+        assert not await admin.set_topic_configs("plain", {"retention.ms": str(60 * DAY_MS)})
+        await node.services.expiry.check()
+        assert list_warnings(caplog) == [deletion.message]
+        assert not node.node.maintenance.forecast.list_led_pending()
+
+
 @pytest.mark.parametrize(("limit_ms", "count"), [(-1, 6), (30 * DAY_MS, 2)])
 async def test_the_historys_own_limit_decides_at_once(tmp_path, limit_ms, count):
     async with time_node(tmp_path, FakeClock()) as node:
