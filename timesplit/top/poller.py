@@ -23,7 +23,7 @@ RESPONSE_TIMEOUT_S: Final = 5.0
 CONCURRENCY: Final = 8
 FORWARDING_MIN_FORMAT: Final = 8
 GROUPS_MAX: Final = 50
-"""The most groups whose committed offsets are fetched. Groups with members come first."""
+"""The most groups whose consumer lag is fetched. Groups with members come first."""
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -133,7 +133,7 @@ class ClusterPoller:
 
 
 def _fetch_group(client: HttpClient, listed: Mapping[str, object]) -> GroupSnapshot | None:
-    """Fetch a group's committed offsets, which are 0 in assigned partitions without a commit.
+    """Fetch a group's consumer lag. Partitions with an unknown end are ignored.
 
     Return None if its coordinator is unreachable or the group is gone.
     """
@@ -141,14 +141,10 @@ def _fetch_group(client: HttpClient, listed: Mapping[str, object]) -> GroupSnaps
         found = _get_json(client, f"/groups/{quote(str(listed['group']), safe='')}")
     except (NodeUnreachableError, ProblemError):
         return None
-    offsets = cast("Sequence[Mapping[str, int | str | None]]", found["offsets"])
-    committed = {
-        (str(one["topic"]), cast("int", one["partition"])): cast("int", one["committed"] or 0)
-        for one in offsets
-        if one["committed"] is not None or one["lag"] is not None
-    }
-    members = cast("int", listed["member_count"])
-    return GroupSnapshot(name=str(listed["group"]), state=str(listed["state"]), members=members, committed=committed)
+    offsets = cast("Sequence[Mapping[str, int | None]]", found["offsets"])
+    lags = [lag for one in offsets if (lag := one["lag"]) is not None]
+    members, lag = cast("int", listed["member_count"]), sum(lags) if lags else None
+    return GroupSnapshot(name=str(listed["group"]), state=str(listed["state"]), members=members, lag=lag)
 
 
 def _merge_bounds(

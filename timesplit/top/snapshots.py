@@ -7,8 +7,6 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from sharding.groups.consumer_lag import consumer_lag
-
 TopicPartition = tuple[str, int]
 Row = dict[str, object]
 
@@ -45,7 +43,7 @@ class GroupSnapshot:
     name: str
     state: str
     members: int
-    committed: Mapping[TopicPartition, int]
+    lag: int | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,14 +112,10 @@ def make_topic_rows(snapshot: ClusterSnapshot, before: ClusterSnapshot | None) -
 
 
 def make_group_rows(snapshot: ClusterSnapshot) -> list[Row]:
-    """Return a row for each group, with the highest consumer lag first. Partitions with an unknown end are ignored."""
-    rows: list[Row] = []
-    for group in snapshot.groups:
-        lags = [
-            consumer_lag(offset, snapshot.bounds[at]) for at, offset in group.committed.items() if at in snapshot.bounds
-        ]
-        lag = sum(lags) if lags else None
-        rows.append({"group": group.name, "state": group.state, "members": group.members, "lag": lag})
+    """Return a row for each group, with the highest consumer lag first."""
+    rows: list[Row] = [
+        {"group": one.name, "state": one.state, "members": one.members, "lag": one.lag} for one in snapshot.groups
+    ]
     return sorted(rows, key=lambda row: (-_to_sort_key(row["lag"]), str(row["group"])))
 
 

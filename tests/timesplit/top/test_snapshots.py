@@ -85,19 +85,15 @@ def test_topics_with_most_records_a_second_come_first() -> None:
 
 
 def test_groups_that_are_furthest_behind_come_first() -> None:
-    def group(name: str, **committed: int) -> GroupSnapshot:
-        return GroupSnapshot(
-            name=name, state="Stable", members=1, committed={(topic, 0): at for topic, at in committed.items()}
-        )
+    def group(name: str, lag: int | None) -> GroupSnapshot:
+        return GroupSnapshot(name=name, state="Stable", members=1, lag=lag)
 
-    seen = make_snapshot(
-        0, bounds={("t", 0): (0, 10)}, groups=(group("gone", deleted=1), group("near", t=11), group("far", t=4))
-    )
+    seen = make_snapshot(0, groups=(group("gone", None), group("near", 0), group("far", 6)))
     assert [(row["group"], row["lag"]) for row in make_group_rows(seen)] == [("far", 6), ("near", 0), ("gone", None)]
 
 
 def test_the_json_report_keeps_its_released_keys() -> None:
-    group = GroupSnapshot(name="billing", state="Stable", members=1, committed={("trades", 0): 4})
+    group = GroupSnapshot(name="billing", state="Stable", members=1, lag=6)
     snapshot = ClusterSnapshot(
         cluster_id="c",
         at_s=0,
