@@ -76,7 +76,7 @@ class StatusReporter:
         while not is_over():
             await sleep(wait_s)
             if not is_over():
-                wait_s = every_s if await self._report() else min(2 * wait_s, RETRY_S)
+                wait_s = every_s if await self.publish(self._make_report()) else min(2 * wait_s, RETRY_S)
 
     async def end(self, last: bytes | None) -> None:
         """Publish the last report, which says that the app has stopped, if the outbox is open. Then close it."""
@@ -86,11 +86,12 @@ class StatusReporter:
                     await self._outbox.put(self._key, last)
         await self._close()
 
-    async def _report(self) -> bool:
+    async def publish(self, report: bytes | None) -> bool:
+        """Publish a report, if there is one, and open the outbox for it. Return False after a failure."""
+        if report is None:
+            return True
         try:
             async with asyncio.timeout(DEADLINE_S):
-                if (report := self._make_report()) is None:
-                    return True
                 if not self._is_open:
                     await self._outbox.open()
                     self._is_open = True

@@ -79,7 +79,7 @@ from .changes import MergeStart, add_columns, check_outputs, describe_output, fe
 from .gc_tuning import raise_gc_threshold
 from .input_decoding import InputDecoding, Pins, inherit_pins
 from .progress import Progress
-from .status_reports import AppIdentity, build_report
+from .status_reports import AppIdentity, build_empty_report, build_report, describe_crash
 from .task import StreamTask, TaskInputs, TaskOutputs, compute_fingerprint, fetch_pins
 from .version_fencing import fence_versions
 from .watchdog import Watchdog
@@ -356,6 +356,8 @@ class Runner(Service):
             self._tables.follow(self._hand_over, self.stop)
 
     async def on_stop(self) -> None:
+        if isinstance(self.crash_reason, Exception):  # Another service of the app may have crashed.
+            await self._report_crash(self.crash_reason)
         last = self._make_report(is_over=True) if self._plan.is_reported else None
         await self.on_revoke()
         if self._watchdog is not None:
@@ -422,9 +424,11 @@ class Runner(Service):
                 if self.should_stop:
                     return  # The clients are being closed.
                 if isinstance(error, SourceError | OutputError | PlanError) and (worker := self._find_worker()):
+                    await self._report_crash(error)
                     self._stop_worker(worker, error)
                     return
                 if not is_retriable(error):
+                    await self._report_crash(error)
                     raise
                 log.warning(
                     "%s will restart from its last commit in %s s after an error: %r", self._group, RETRY_S, error
@@ -432,6 +436,10 @@ class Runner(Service):
                 self._progress.add_obstacle("error", f"The worker keeps restarting after {error!r}.", time.monotonic())
                 await self._close()
                 await self.sleep(RETRY_S)
+
+    async def _report_crash(self, error: Exception) -> None:
+        if self._watchdog is not None:
+            await self._watchdog.stop_after_crash(describe_crash(error), build_empty_report(self._identity))
 
     def _start_watchdog(self) -> Membership:
         brokers = get_brokers(self._app)
@@ -495,12 +503,14 @@ class Runner(Service):
         if not self._active_tasks or self._active_tasks[0].number:
             return None
         slowest = min(self._active_tasks, key=lambda task: task.pipeline.watermark_ms)
-        version = get_app_version(self._app)
-        identity = AppIdentity(
-            get_app_id(self._app).removesuffix(f"-v{version}"), version, self._group, self._plan.topics
-        )
         warnings = [*self._decoding.warnings.texts, *self.warnings]
-        return build_report(identity, slowest.pipeline, slowest.emitted_rows, warnings, is_over=is_over)
+        pipeline, rows, is_starting = slowest.pipeline, slowest.emitted_rows, self._progress.is_starting
+        return build_report(self._identity, pipeline, rows, warnings, is_over=is_over, is_starting=is_starting)
+
+    @property
+    def _identity(self) -> AppIdentity:
+        version = get_app_version(self._app)
+        return AppIdentity(get_app_id(self._app).removesuffix(f"-v{version}"), version, self._group, self._plan.topics)
 
     async def _open(self, membership: Membership) -> Consumer:
         brokers = get_brokers(self._app)
@@ -679,7 +689,7 @@ class Runner(Service):
                 return  # The error concerns an old assignment. Closing the clients would cause another rebalance.
             if self._rebalance_count == count and tasks:
                 self._active_tasks = tasks
-                self._progress.record_start({task.number: task.pipeline.emitted_ms for task in tasks})
+                self._progress.record_start({task.number: task.pipeline.emitted_ms for task in tasks}, time.monotonic())
                 assert self._watchdog is not None
                 self._watchdog.refresh_report()  # The first step may block the loop.
             return  # The records were fetched before the tasks set their start positions.
@@ -868,7 +878,7 @@ class Runner(Service):
         if self._active_tasks is None or task not in self._active_tasks:
             return  # The task was revoked. Its new owner emits the same rows again.
         if await task.commit():
-            self._progress.record_commit(task.number, task.pipeline.emitted_ms)
+            self._progress.record_commit(task.number, task.pipeline.emitted_ms, time.monotonic())
         else:
             log.warning("%s was reassigned to another worker before it could commit.", self._group)
             self._active_tasks = None

@@ -62,6 +62,7 @@ class AppReport(msgspec.Struct, kw_only=True):
     host: str
     process_id: int
     is_over: bool = False
+    is_starting: bool = False
     begun: int
     every_ms: int
     watermark: int | None
@@ -106,6 +107,7 @@ def build_report(
     warnings: Sequence[str] = (),
     *,
     is_over: bool = False,
+    is_starting: bool = False,
 ) -> bytes:
     """Build a status report as JSON. Open windows and sample rows are omitted if it would exceed `BYTES_MAX`."""
     topics = identity.topics
@@ -115,6 +117,7 @@ def build_report(
         version=identity.version,
         group=identity.group,
         is_over=is_over,
+        is_starting=is_starting,
         host=socket.gethostname(),
         process_id=os.getpid(),
         begun=emitted.begun_ms,
@@ -145,13 +148,27 @@ def build_report(
     return content
 
 
-def build_stall_report(group: str, reason: str | None) -> bytes:
+def build_empty_report(identity: AppIdentity) -> bytes:
+    """Build the status report of a worker that has no task to report on."""
+    count = len(identity.topics)
+    pipeline = Pipeline(range(count), [], complete_ms=[NEVER_MS] * count, emitted_ms=NEVER_MS)
+    return build_report(identity, pipeline, EmittedRows([]), is_starting=True)
+
+
+def describe_crash(error: BaseException) -> str:
+    """Describe a fatal error by its type, because its message may contain the data of an event."""
+    cause = "" if error.__cause__ is None else f", caused by {type(error.__cause__).__name__}"
+    return f"The worker has stopped with {type(error).__name__}{cause}. Its log has the details."
+
+
+def build_stall_report(group: str, reason: str | None, *, has_crashed: bool = False) -> bytes:
     """Build the record with which any worker of a group reports a stall, or with None its end.
 
     It has no `app` field, so that nodes of earlier releases skip it.
     """
-    text = reason and _shorten_warning(f"{reason} It runs on {socket.gethostname()} as process {os.getpid()}.")
-    return msgspec.json.encode({"group": group, "stall_reason": text})
+    place = f"It {'ran' if has_crashed else 'runs'} on {socket.gethostname()} as process {os.getpid()}."
+    text = reason and _shorten_warning(f"{reason} {place}")
+    return msgspec.json.encode({"group": group, "stall_reason": text, "has_crashed": has_crashed})
 
 
 def _build_result_report(

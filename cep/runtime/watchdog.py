@@ -14,7 +14,7 @@ from typing import Final
 
 from ..kafka.agent_writes import AgentWrites
 from ..kafka.membership import SESSION_S_MAX, Membership
-from ..kafka.status_reporter import ReportSink, StatusReporter
+from ..kafka.status_reporter import DEADLINE_S, LAST_DEADLINE_S, ReportSink, StatusReporter
 from ..model.expressions import USER_CALLS
 from .progress import STALL_S, Progress
 from .status_reports import EVERY_S, build_stall_report
@@ -51,7 +51,8 @@ class Watchdog:
         self._report: bytes | None = None
         self._last_report: bytes | None = None
         self._stall: str | None = None
-        self._has_reported_stall = False
+        self._crash: str | None = None
+        self._has_reported_stall = self._has_ended_earlier_stall = False
         self._counts = (0, 0)
         self._progress_s = time.monotonic()
 
@@ -59,8 +60,18 @@ class Watchdog:
         self._thread.start()
 
     async def stop(self, last_report: bytes | None) -> None:
-        self._last_report, self._is_stopping = last_report, True
-        deadline_s = self._loop.time() + STOP_S
+        if not self._is_stopping:
+            self._last_report, self._is_stopping = last_report, True
+        await self._join(STOP_S)
+
+    async def stop_after_crash(self, reason: str, empty_report: bytes) -> None:
+        """Report the worker as stalled. A node lists only apps that have a status report, so publish one too."""
+        if not self._is_stopping:
+            self._last_report, self._crash, self._is_stopping = self._report or empty_report, reason, True
+        await self._join(STOP_S + DEADLINE_S)
+
+    async def _join(self, timeout_s: float) -> None:
+        deadline_s = self._loop.time() + timeout_s
         while self._thread.is_alive() and self._loop.time() < deadline_s:  # noqa: ASYNC110 - the app may occupy the executor
             await asyncio.sleep(TICK_S / 10)
 
@@ -103,8 +114,19 @@ class Watchdog:
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks, timeout=RETRY_S)
-        endings = [one.end(last) for one, last in zip(reporters, (self._last_report, None), strict=False)]
+        endings = [self._end_reports(*reporters)] if reporters else []
         await asyncio.gather(self.membership.close(), *endings, return_exceptions=True)
+
+    async def _end_reports(self, status: StatusReporter, stalls: StatusReporter) -> None:
+        """Report a crash. After a clean stop, end any stall that an earlier worker has left behind."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(DEADLINE_S if self._crash else LAST_DEADLINE_S):
+                if self._crash:
+                    await status.publish(self._last_report)
+                    await stalls.publish(build_stall_report(self._group, self._crash, has_crashed=True))
+                elif self._last_report and not self._has_ended_earlier_stall:
+                    await stalls.publish(build_stall_report(self._group, None))
+        await asyncio.gather(status.end(None if self._crash else self._last_report), stalls.end(None))
 
     def _extend_session(self, pause_s: float, cpu_s: float) -> None:
         """Extend the session if a call has held the GIL, which stops this thread too, unless the process was idle."""
@@ -171,8 +193,14 @@ class Watchdog:
         await asyncio.sleep(3 * TICK_S)
 
     def _make_stall_report(self) -> bytes | None:
-        """Report a stall while it lasts, and its end once. After giving up, leave the reports to the next owner."""
+        """Report a stall while it lasts, and its end once. After giving up, leave the reports to the next owner.
+
+        The worker's first progress also ends any stall that an earlier worker has left behind.
+        """
         had_reported, self._has_reported_stall = self._has_reported_stall, self._stall is not None
+        if not (self._has_ended_earlier_stall or self._progress.is_starting):
+            self._has_ended_earlier_stall = True
+            return build_stall_report(self._group, self._stall)
         if (had_reported and self._has_given_up) or not (had_reported or self._stall):
             return None
         return build_stall_report(self._group, self._stall)

@@ -94,18 +94,27 @@ class AppReportReader:
         recent = {key: one for key, one in newest if _reported_ms(one) >= oldest_ms}
         self._cache = _ReportCache(topic_id, now_ms, recent)
         apps = [
-            {**one, "state": _app_state(one, now_ms), **_describe_stall(one, recent.get((group, True)))}
+            _describe_app(one, recent.get((group, True), {}), now_ms)
             for (group, is_stall), one in recent.items()
             if not is_stall
         ]
         return sorted(apps[:APPS_MAX], key=_sort_key)
 
 
-def _describe_stall(report: Mapping[str, object], stall: Mapping[str, object] | None) -> dict[str, object]:
-    """Return an app's stall fields. A stall that is not repeated ends only if the app reports on without it."""
-    grace_ms = 0 if report.get("is_over") is True else MISSED_REPORTS_MAX * DEFAULT_INTERVAL_MS
-    reason = stall["stall_reason"] if stall and _reported_ms(stall) > _reported_ms(report) - grace_ms else None
-    return {"is_stalled": isinstance(reason, str), "stall_reason": reason if isinstance(reason, str) else None}
+def _describe_app(report: Mapping[str, object], stall: Mapping[str, object], now_ms: int) -> dict[str, object]:
+    """Add the state and the stall fields to a report.
+
+    A stall that is not repeated ends only if the app stops, or a worker that has made progress reports on without it.
+    """
+    fields = dict(report)
+    is_starting, age_ms = fields.pop("is_starting", None) is True, _reported_ms(report) - _reported_ms(stall)
+    if report.get("is_over") is True:
+        is_current = age_ms < 0
+    else:
+        is_current = is_starting or age_ms < MISSED_REPORTS_MAX * DEFAULT_INTERVAL_MS
+    reason = text if is_current and isinstance(text := stall.get("stall_reason"), str) else None
+    state = "away" if stall.get("has_crashed") is True and age_ms <= 0 else _app_state(report, now_ms)
+    return {**fields, "state": state, "is_stalled": reason is not None, "stall_reason": reason}
 
 
 def _merge_reports(reports: Reports, batch: "pa.RecordBatch") -> None:
@@ -130,7 +139,7 @@ def _merge_reports(reports: Reports, batch: "pa.RecordBatch") -> None:
 
 
 def _reported_ms(report: Mapping[str, object] | None) -> int:
-    return 0 if report is None else cast("int", report["reported"])
+    return cast("int", report["reported"]) if report else 0
 
 
 def _sort_key(report: Mapping[str, object]) -> tuple[str, str]:

@@ -18,6 +18,8 @@ from cep.runtime import watchdog
 from cep.runtime.progress import STALL_S, Progress
 from tests.support.polling import until_true, wait_until
 from tests.support.server_process import NodeProcess
+from timesplit.clients.credentials import NO_CREDENTIALS
+from timesplit.top.poller import ClusterPoller
 
 from .test_resume import T0, create_topic, rows, run_worker
 
@@ -128,10 +130,39 @@ async def test_a_worker_that_has_crashed_leaves_its_group_although_its_program_r
         await until_true(lambda: not describe_group(node, "crashed")["member_count"])
 
 
+@pytest.mark.parametrize("is_stopped", [False, True])
+async def test_a_crash_is_a_stall_until_a_later_worker_makes_progress_or_stops_cleanly(
+    node: NodeProcess, monkeypatch: pytest.MonkeyPatch, is_stopped: bool
+) -> None:
+    name = f"looping{is_stopped:d}"
+    monkeypatch.setattr(watchdog, "EVERY_S", 600)
+    monkeypatch.setattr(watchdog, "LAST_DEADLINE_S", 30)
+    produce(node, name)
+    async with run_worker(make_counts(node, name, lambda _: int("secret"))) as runner:
+        await until_true(lambda: runner.crash_reason)
+    await until_true(lambda: find_app(node, name).get("is_stalled"))
+    found = find_app(node, name)
+    assert (found["state"], "ValueError" in found["stall_reason"], "secret" in str(found)) == ("away", True, False)
+    with ClusterPoller(f"http://{node.http}", NO_CREDENTIALS) as poller:  # the group reads a view, not a listed topic
+        await until_true(lambda: any(one.name == found["group"] and one.lag for one in poller.poll().groups))
+
+    monkeypatch.setattr(watchdog, "EVERY_S", 600 if is_stopped else 0.5)
+    async with run_worker(make_counts(node, name, lambda _: True)) as runner:
+        await rows(node, runner, f"{name}-out", 3)
+        await until_true(lambda: find_app(node, name).get("is_stalled") is is_stopped)
+    await until_true(lambda: find_app(node, name).get("is_stalled") is False)
+
+
+async def test_a_worker_that_fails_before_it_has_a_task_is_listed_as_stalled(node: NodeProcess) -> None:
+    node.post_json("/api/v1/topics", {"name": "viewless", "partitions": 1, "configs": {"view.enabled": "false"}})
+    async with run_worker(make_counts(node, "viewless", lambda _: True)):
+        await until_true(lambda: "SourceError" in (find_app(node, "viewless").get("stall_reason") or ""))
+
+
 async def test_an_error_in_a_status_report_does_not_stop_the_app(
     node: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cep.runtime.runner.build_report", lambda *_, is_over: None if is_over else 1 / 0)
+    monkeypatch.setattr("cep.runtime.runner.build_report", lambda *_, is_over, **__: None if is_over else 1 / 0)
     produce(node, "unreported")
     async with run_worker(make_counts(node, "unreported", lambda _: True)) as runner:
         assert len(await rows(node, runner, "unreported-out", 3)) == 3
@@ -184,7 +215,7 @@ class Watched:
         self.progress, self.writes = Progress(), AgentWrites(app)
         self.membership = Membership(Brokers(""), GroupTimeouts.from_app(app))
         self.watchdog = watchdog.Watchdog("group", self.membership, self.progress, self.writes, lambda: None, None)
-        self.progress.record_start({0: 0})
+        self.progress.record_start({0: 0}, 0)
         self.now_s = time.monotonic()
         self.check(0, is_blocked=False)
         self.progress.is_in_step = True
@@ -237,23 +268,33 @@ async def test_a_call_that_holds_the_gil_extends_the_default_session(settings, c
 def test_a_task_is_stalled_after_three_starts_from_one_commit_that_lost_work() -> None:
     progress = Progress()
     for _ in range(5):  # the rebalances of an idle app
-        progress.record_start({0: 100})
+        progress.record_start({0: 100}, 0)
     for _ in range(2):
         assert progress.find_stall() is None
         progress.record_work(0, 200)
-        progress.record_start({0: 100})
-    progress.record_commit(0, 100)
+        progress.record_start({0: 100}, 0)
+    progress.record_commit(0, 100, 0)
     assert "3 times" in progress.find_stall()
-    progress.record_commit(0, 200)
+    progress.record_commit(0, 200, 0)
     assert progress.find_stall() is None
+
+
+def test_a_worker_is_starting_until_each_task_has_committed_new_work_or_has_been_idle() -> None:
+    progress = Progress()
+    progress.record_start({0: 100, 1: 100}, 0)
+    progress.record_commit(0, 200, 1)
+    progress.record_commit(1, 100, 1)
+    assert progress.is_starting
+    progress.record_commit(1, 100, STALL_S)
+    assert not progress.is_starting
 
 
 def test_errors_are_a_stall_if_they_recur_without_a_commit() -> None:
     progress = Progress()
-    progress.record_start({0: 100})
+    progress.record_start({0: 100}, 0)
     progress.add_obstacle("error", "first", 0)
     assert progress.find_stall() is None
     progress.add_obstacle("error", "second", STALL_S)
     assert progress.find_stall() == "second"
-    progress.record_commit(0, 100)
+    progress.record_commit(0, 100, 0)
     assert progress.find_stall() is None

@@ -55,11 +55,13 @@ def test_a_stall_lasts_until_it_is_withdrawn_or_the_app_reports_on_without_it() 
             (NOW - 31_000, stall("replaced")),
             (NOW - 600_000, report("hung")), (NOW - 600_000, stall("hung")),
             (NOW, report("ended", is_over=True)), (NOW - 1_000, stall("ended")),
+            (NOW, report("starting", is_starting=True)), (NOW - 600_000, stall("starting")),
+            (NOW, report("ended", is_over=True, is_starting=True)),
         )
     ]  # fmt: skip
     found = get(APPS, "", api).json()["apps"]
     assert [(one["app"], one["state"], one["stall_reason"]) for one in found if one["is_stalled"]] == [
-        ("hung", "away", "It hangs."), ("stalled", "works", "It hangs.")
+        ("hung", "away", "It hangs."), ("stalled", "works", "It hangs."), ("starting", "works", "It hangs.")
     ]  # fmt: skip
     assert [one["stall_reason"] for one in found if not one["is_stalled"]] == [None] * 4
 
