@@ -23,6 +23,7 @@ from uuid import UUID
 from raft.clock import Clock
 from store.packs.directory import PackCache
 
+from .api.admission import QueryAdmission
 from .api.balancing import BalancerApi
 from .api.cluster import (
     ClusterAdminApi,
@@ -69,6 +70,7 @@ from .services.storage import StorageService
 from .services.stream_access import StreamService
 from .services.topic_admin import TopicAdmin
 from .shards.shard import ShardResources
+from .streams.query_snapshots import find_ledger_mark
 from .streams.time_services import TimeServices, TimeSettings
 from .sync.source_service import SourceService
 from .sync.sync_service import SyncService
@@ -149,7 +151,12 @@ class Node:
         self._follower = follower = CatalogFollower(core, host, resources, self.groups)
         self.producer_ids = ProducerIdAllocator(core.changes)
         self.shard_access = ShardAccess(core, follower, self.producer_ids)
-        self.time = time = TimeServices(self.shard_access, parts.time, self.remote, logger=logger.getChild("time"))
+        admission = QueryAdmission(
+            partial(find_ledger_mark, self.shard_access), parts.memory.bytes_max, parts.memory.measure
+        )
+        self.time = time = TimeServices(
+            self.shard_access, parts.time, self.remote, logger=logger.getChild("time"), admission=admission
+        )
         self.part_service = (
             None
             if cluster.rpc.is_standalone

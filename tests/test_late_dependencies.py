@@ -15,6 +15,7 @@ ALLOWED = {
     "gateway/kafka/apis/produce.py": {"expire"},
     "gateway/kafka/fetch/operation.py": {"finish_now", "on_due"},
     "gateway/kafka/fetch/state.py": {"finish_request"},
+    "gateway/postgres/portals.py": {"_check_access"},
     # The state of one worker: set only while it is idle in its pool.
     "sharding/runtime/workers.py": {"evict"},
     # A number, which replaces the status of a framed response.

@@ -25,6 +25,7 @@ import anyio
 import anyio.from_thread
 import anyio.to_thread
 
+from raft.observers import Observers
 from raft.tasks import start_task
 from store.errors import QueryTooLargeError, SourceChangedError
 from store.limits.nonblocking import RESERVED_BYTES_MIN, limited_by
@@ -92,26 +93,28 @@ def without_ticket() -> Generator[None]:
 
 
 class QueryAdmission:
-    """The open tickets of a node. Memory is not limited until the memory budget calls `limit_memory`."""
+    """The open tickets of a node. `measure` returns the size of the process, and a `bytes_max` of 0 is no limit."""
 
-    def __init__(self, find_mark: Callable[[str], LedgerMark | None] = lambda _: None) -> None:
+    def __init__(
+        self,
+        find_mark: Callable[[str], LedgerMark | None] = lambda _: None,
+        bytes_max: int = 0,
+        measure: Callable[[], int] | None = None,
+    ) -> None:
         self.find_mark = find_mark
         self.tickets: dict[QueryTicket, None] = {}
         self.threads = anyio.CapacityLimiter(math.inf)
-        self.bytes_max = 0
+        self.bytes_max = 0 if measure is None else bytes_max
         self._places: dict[str, Places] = {}
-        self._measure: Callable[[], int] = int
-        self._reclaim: Callable[[], object] = int
+        self._measure: Callable[[], int] = measure or int
+        self.on_shortage = Observers[[]]()
+        """The memory budget then calls `account`, and frees the memory that it can."""
         self._unexplained_bytes = 0
         self._accounted_s = 0.0
         self.freed_bytes = 0
         """The memory of closed tickets that the allocator has not returned yet."""
         self._returning_bytes = 0
         self._closed_work_s = 0.0
-
-    def limit_memory(self, bytes_max: int, measure: Callable[[], int], reclaim: Callable[[], object]) -> None:
-        """`measure` returns the size of the process. `reclaim` calls `account`, and frees the memory that it can."""
-        self.bytes_max, self._measure, self._reclaim = bytes_max, measure, reclaim
 
     def open(self, user: str, listener: str = "", limit: int = 0) -> QueryTicket:
         """Admit a query, and make its ticket the task's current one. Raises OverloadedError at a listener's limit."""
@@ -180,7 +183,7 @@ class QueryAdmission:
 
     async def pause(self, ticket: QueryTicket) -> None:
         """Hold up a query that has found the process above the ceiling, unless it is small."""
-        self._reclaim()
+        self.on_shortage()
         await self.reserve(ticket, 0)
         ticket.raise_error()
 
@@ -207,7 +210,7 @@ class QueryAdmission:
                 self._evict(size_bytes - room_bytes, 0 if ticket.user == VIEWS else own_bytes, spared=ticket.user)
             ticket.awaited_bytes = max(1, size_bytes)
             try:
-                self._reclaim()
+                self.on_shortage()
                 await anyio.sleep(MEMORY_POLL_S)
             finally:
                 ticket.awaited_bytes = 0

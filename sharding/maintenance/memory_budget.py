@@ -99,8 +99,7 @@ class MemoryBudget:
         self._tasks = TaskSet()
         self._pressure = MemoryState.ROOMY
         self._queries = time.snapshots.admission
-        if settings.measure is not None:
-            self._queries.limit_memory(settings.bytes_max, settings.measure, self._reclaim)
+        self._queries.on_shortage.subscribe(self._reclaim)
 
     def start(self) -> None:
         for name, work in (("memory", self._watch), ("seal early", self._seal_early)) if self.bytes_max else ():

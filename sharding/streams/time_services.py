@@ -54,7 +54,7 @@ from .local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from .log_scans import LogScanner
 from .missing_schemas import MissingSchemas
 from .outages import POLL_MS, OutageMonitor
-from .query_snapshots import QuerySnapshots, find_ledger_mark
+from .query_snapshots import QuerySnapshots
 from .record_samples import RecordSampler
 from .runs.evictor import RunEvictor
 from .runs.expiry import RunExpiry
@@ -117,7 +117,13 @@ class TimeServices:
     """
 
     def __init__(  # noqa: PLR0915 - one statement per service
-        self, node: TimeNode, settings: TimeSettings, remote: RemoteService, *, logger: logging.Logger
+        self,
+        node: TimeNode,
+        settings: TimeSettings,
+        remote: RemoteService,
+        *,
+        logger: logging.Logger,
+        admission: QueryAdmission | None = None,
     ) -> None:
         self.is_started = False
         self._node = node
@@ -214,7 +220,7 @@ class TimeServices:
             scans=LogScanner(topics, decoded),
             limiter=queries,
             tiered_limiter=tiered_queries,
-            admission=QueryAdmission(partial(find_ledger_mark, node)),
+            admission=admission or QueryAdmission(),
             turns=Turns(settings.threads),
             tiered_turns=Turns(2 * settings.threads),
         )

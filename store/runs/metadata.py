@@ -29,8 +29,6 @@ from .segment_tree import SegmentTree
 if TYPE_CHECKING:
     import pyarrow.parquet as pq
 
-    from .ledger_pages import PageDirectory
-
 # The memory of all parts, as fitted to the resident size of wide, narrow, long and short runs.
 BYTES_PER_STORED_BYTE: Final = 4
 BYTES_PER_COLUMN: Final = 2_048
@@ -44,7 +42,8 @@ class RunMetadata:
         self.file = file
         self.name = name
         self._content = content
-        self.paginated_ledger: tuple[PageDirectory, bytes] | None = None
+        self.ledger_pages: bytes | None = None
+        """The pages into which a reader has divided a ledger that is in the footer."""
         self._trees: dict[str, SegmentTree] = {}
         stored = file.metadata
         column_bytes = BYTES_PER_COLUMN + stored.num_row_groups * BYTES_PER_COLUMN_CHUNK

@@ -201,8 +201,8 @@ class RunFile:
         """The ledger of a main run. One that is in the footer is divided into pages here. Raises DamagedRunError."""
         columns = self._columns
         if (packed := columns.metadata.find_entry(LEDGER_PAGES_KEY)) is None:
-            directory, _ = _paginate_ledger(columns)
-            return LedgerPages(directory, lambda at, length: _paginate_ledger(columns)[1][at : at + length], columns)
+            directory, _ = _paginate_ledger(columns.metadata)
+            return LedgerPages(directory, partial(_read_ledger_pages, columns), columns)
         try:
             directory, start = self._locate_pages(packed)
         except (DamagedIndexError, OSError) as error:
@@ -570,20 +570,23 @@ def describe_run(path: Path) -> RunDescription:
     )
 
 
-def _paginate_ledger(columns: RunColumns) -> tuple[PageDirectory, bytes]:
+def _paginate_ledger(metadata: RunMetadata) -> tuple[PageDirectory, bytes]:
     """Divide a ledger that is in the footer into pages, which are cached with the footer. Raises DamagedRunError."""
+    before_long_work()
+    if (packed := metadata.find_entry(LEDGER_KEY)) is None:
+        raise DamagedRunError(f"Run {metadata.name} has no ledger of ticks.")
+    try:
+        ledger = Ledger.unpack(decode_metadata(packed))
+    except DamagedIndexError as error:
+        raise DamagedRunError(f"{metadata.name}: {error}") from error
+    directory = write_pages([to_matrix(ledger)], ledger.partition_count, file := BytesIO())
+    metadata.ledger_pages = pages = file.getvalue()
+    return directory, pages
+
+
+def _read_ledger_pages(columns: RunColumns, position: int, length: int) -> bytes:
     metadata = columns.metadata
-    if metadata.paginated_ledger is None:
-        before_long_work()
-        if (packed := metadata.find_entry(LEDGER_KEY)) is None:
-            raise DamagedRunError(f"Run {metadata.name} has no ledger of ticks.")
-        try:
-            ledger = Ledger.unpack(decode_metadata(packed))
-        except DamagedIndexError as error:
-            raise DamagedRunError(f"{metadata.name}: {error}") from error
-        directory = write_pages([to_matrix(ledger)], ledger.partition_count, file := BytesIO())
-        metadata.paginated_ledger = directory, file.getvalue()
-    return metadata.paginated_ledger
+    return (metadata.ledger_pages or _paginate_ledger(metadata)[1])[position : position + length]
 
 
 def _covers(span: TimeRange, inner: TimeRange) -> bool:

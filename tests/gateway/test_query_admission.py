@@ -11,6 +11,7 @@ import timesplit
 from gateway.postgres.settings import PostgresSettings
 from gateway.sql import service
 from gateway.sql.errors import SqlEndedError
+from raft.observers import Observers
 from sharding.access.interfaces import WILDCARD, Operation
 from sharding.api import admission
 from sharding.api.topics import NewTopic
@@ -48,6 +49,8 @@ async def fill(node, count=70):
 
 def limit_memory(node, bytes_max, measure):
     settings, logger = MemorySettings(bytes_max=bytes_max, measure=measure), logging.getLogger("test")
+    queries = node.node.streams.admission
+    queries.bytes_max, queries._measure, queries.on_shortage = bytes_max, measure, Observers()
     budget = MemoryBudget(settings, node.node.shards, node.services, [BytesCache(1)], logger=logger)
     budget.check()
     return budget

@@ -30,14 +30,15 @@ STARTS = """
     BufferService.start *DiskCheck.detect_new_disk *ClockGuard.load CatalogFollower.start DiskCheck.hide_missed
     RemoteService.start Packer.load *Packer.start *DiskBudget.start
     TimeServices.start IcebergService.start MemoryBudget.start *Retention.start *TransactionalIdExpiry.start
-    *Eraser.start DiskCheck.start *Scrubber.start *RemotePackService.start TransactionCoordinator.start
-    *SyncService.start *ClockGuard.start
+    *Eraser.start DiskCheck.start *Scrubber.start *RemotePackService.start *IdleExpiry.start
+    TransactionCoordinator.start *SyncService.start *ClockGuard.start
 """
 STOPS = """
     SyncService.close IcebergService.close Node.hand_over TransactionCoordinator.close EndpointPublisher.close
     RemotePackService.close DiskBudget.close MemoryBudget.close Retention.close TransactionalIdExpiry.close
-    Eraser.close PeerRestrictions.close PartService.close TimeServices.close Scrubber.close Packer.close DiskCheck.close
-    RemoteService.close ClockGuard.close GroupService.close PartitionService.close CatalogFollower.stop
+    IdleExpiry.close Eraser.close PeerRestrictions.close PartService.close TimeServices.close Scrubber.close
+    Packer.close DiskCheck.close RemoteService.close ClockGuard.close GroupService.close PartitionService.close
+    CatalogFollower.stop
 """
 
 

@@ -5,6 +5,7 @@ from collections.abc import Collection
 from sharding.access.interfaces import Principal
 from sharding.access.state import AccessState
 from sharding.cluster.access import AccessService
+from sharding.cluster.catalog import Catalog
 from sharding.shards.commands.command import Command, CommandPosition
 from sharding.shards.shard_state import ShardState
 
@@ -14,7 +15,7 @@ class MemoryLog:
 
     def __init__(self, state: AccessState) -> None:
         self.rejection: Exception | None = None
-        self._state = ShardState([state])
+        self._state = ShardState([state, Catalog()])
 
     async def submit(self, command: Command, *, may_repeat: bool = False) -> object:
         if self.rejection is not None:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from gateway.http.routes.cep_apps import TOPIC, AppReportReader
+from raft.tasks import start_task
 
 from .telemetry import MetricSample
 
@@ -25,7 +26,7 @@ class CepMetrics:
 
     async def refresh(self) -> None:
         if self._read_task is None or self._read_task.done():
-            self._read_task = asyncio.create_task(self._read())
+            self._read_task = start_task("cep reports", self._read())
         await asyncio.wait([self._read_task], timeout=SCRAPE_WAIT_S)
 
     async def _read(self) -> None:

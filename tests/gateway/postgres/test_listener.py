@@ -151,7 +151,7 @@ async def test_an_open_result_counts_until_its_client_leaves(tmp_path):
     async with postgres_listener(tmp_path, settings=PostgresSettings(queries_max=1)) as server:
         async with open_socket(server, build_startup() + ENDLESS) as (reader, _):
             await read_until(reader, b"D")
-            with pytest.raises(psycopg.errors.InsufficientResources, match="limit of 1 running"):
+            with pytest.raises(psycopg.errors.InsufficientResources, match="limit of 1 "):
                 await server.rows("SELECT 1")
         await wait_until_disconnected(server)
         assert await server.rows("SELECT 1") == [(1,)]

@@ -21,8 +21,12 @@ class Process:
 
     def __init__(self):
         self.size_mib, self.ledger_number = 100, 0
-        self.queries = QueryAdmission(lambda _: LedgerMark(b"t", self.ledger_number, lambda: self.ledger_number))
-        self.queries.limit_memory(1_000 * MIB, lambda: self.size_mib * MIB, self.account)
+        self.queries = QueryAdmission(
+            lambda _: LedgerMark(b"t", self.ledger_number, lambda: self.ledger_number),
+            1_000 * MIB,
+            lambda: self.size_mib * MIB,
+        )
+        self.queries.on_shortage.subscribe(self.account)
         self.account()
 
     def account(self):
