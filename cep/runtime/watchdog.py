@@ -93,15 +93,14 @@ class Watchdog:
     # The remaining methods run on the watchdog's thread.
 
     async def _run(self) -> None:
-        tasks, reporters = [asyncio.create_task(self._send_heartbeats())], list[StatusReporter]()
+        reporters = list[StatusReporter]()
         if self._make_outbox is not None:
             reporters = [
                 StatusReporter(self._make_outbox(), self._group, lambda: None if self._has_given_up else self._report),
                 StatusReporter(self._make_outbox(), f"{self._group}/stall", self._make_stall_report),
             ]
-            tasks += [
-                asyncio.create_task(one.run(EVERY_S, self._sleep, lambda: self._is_stopping)) for one in reporters
-            ]
+        reports = (one.run(EVERY_S, self._sleep, lambda: self._is_stopping) for one in reporters)
+        senders = asyncio.gather(self._send_heartbeats(), *reports, return_exceptions=True)
         while not self._is_stopping and not self._loop.is_closed():
             began_s, began_cpu_s = time.monotonic(), time.process_time()
             await asyncio.sleep(TICK_S)
@@ -111,9 +110,9 @@ class Watchdog:
                 self._is_ping_pending = True
                 with suppress(RuntimeError):  # The loop has just been closed.
                     self._loop.call_soon_threadsafe(self._answer_ping)
-        for task in tasks:
-            task.cancel()
-        await asyncio.wait(tasks, timeout=RETRY_S)
+        senders.cancel()
+        with suppress(asyncio.CancelledError, TimeoutError):
+            await asyncio.wait_for(asyncio.shield(senders), RETRY_S)
         endings = [self._end_reports(*reporters)] if reporters else []
         await asyncio.gather(self.membership.close(), *endings, return_exceptions=True)
 
