@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import logging
 import socket
 from collections.abc import Generator
 
@@ -17,6 +18,7 @@ from .listen_socket import BACKLOG
 from .protocol import BoundedProtocol
 from .response_frames import FrameMiddleware
 from .settings import HttpSettings
+from .streaming_response import demote_expected_aborts
 
 
 class _UvicornServer(uvicorn.Server):
@@ -63,6 +65,7 @@ class HttpServer:
     def __init__(self, app: ASGIApp, settings: HttpSettings | None = None, tls: ReloadingTls | None = None) -> None:
         settings = settings or HttpSettings()
         self._tls = tls
+        logging.getLogger("uvicorn.error").addFilter(demote_expected_aborts)
         config = uvicorn.Config(
             FrameMiddleware(app),
             http=BoundedProtocol,

@@ -9,6 +9,7 @@ reads nothing for too long.
 """
 
 import asyncio
+import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Mapping
 from contextlib import aclosing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
@@ -61,9 +62,23 @@ CLIENT_CLOSED_STATUS = 499
 ERROR_PREFIX = b"\nERROR: "
 T = TypeVar("T")
 
+log = logging.getLogger(__name__)
+
 
 class ResponseAbortedError(Exception):
-    """A streamed response failed after its status had been sent."""
+    """A streamed response failed after its status had been sent. Raising it makes the server abort the connection."""
+
+
+def demote_expected_aborts(record: logging.LogRecord) -> bool:
+    """Filter the server's log, so that an abort with a cause such as a limit or an erasure is no internal error."""
+    error = record.exc_info[1] if record.exc_info else None
+    cause = error.__cause__ if isinstance(error, ResponseAbortedError) else None
+    if isinstance(cause, Exception) and (
+        isinstance(cause, TimeoutError) or find_error_response(cause).status_code != 500
+    ):
+        log.info("%s", error)
+        return False
+    return True
 
 
 async def start_response(
