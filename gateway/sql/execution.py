@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 INTERRUPT_S: Final = 0.05
+IDLE_S: Final = 5.0
 MORE_MEMORY: Final = "raise sql_memory_bytes, and memory_bytes_max to at least four times that"
 RELEASE_S: Final = 0.1
 """The time that the worker gets to free the memory of a closed connection."""
@@ -120,7 +121,10 @@ class StatementExecutor:
             counts = Counter(one.user for one in tickets)
             # While a statement runs, it is a more likely cause than a user's only cursor.
             kept = max(counts[self.ticket.user], any(one.thread_count for one in tickets))
+            # An export is not idle between its batches, unless its user has more statements than can run at once.
+            read_since_s, running_max = anyio.current_time() - IDLE_S, self._turns.places.limit
             idle = [one for one in tickets if not one.thread_count and counts[one.user] > kept]
+            idle = [one for one in idle if one.worked_s < read_since_s or counts[one.user] > running_max]
             if not idle:
                 return
             max(idle, key=lambda one: counts[one.user]).cancel(

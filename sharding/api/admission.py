@@ -253,6 +253,8 @@ class QueryTicket:
         self.held_bytes = self.reserved_bytes = self.awaited_bytes = self.thread_count = 0
         self.work_s = 0.0
         """The CPU time that the query's threads have reported since memory was last measured."""
+        self.worked_s = -math.inf
+        """The time at which the query's last work in a thread ended."""
         self._admission = admission
         self._places = places
         self._outer = find_ticket()
@@ -429,7 +431,7 @@ class QueryTicket:
         try:
             return await anyio.to_thread.run_sync(run, limiter=self._admission.threads)
         finally:
-            self.thread_count -= 1
+            self.thread_count, self.worked_s = self.thread_count - 1, anyio.current_time()
             self.reserved_bytes *= bool(self.thread_count)
 
 
