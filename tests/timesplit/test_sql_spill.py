@@ -50,7 +50,8 @@ def test_an_erasure_deletes_the_spilled_rows_of_an_unfinished_statement(tmp_path
         with urllib.request.urlopen(f"http://{node.http}/api/v1/sql?{query}"):
             assert measure_spilled_bytes(spill)
             node.post_json("/api/v1/topics/t/erasures", {"key": "ada"})
-            wait_until(lambda: not spill.exists(), what="the deletion")
+            # The stopped statement may delete its files itself, which leaves the empty folder.
+            wait_until(lambda: not measure_spilled_bytes(spill), what="the deletion")
         wait_until(lambda: node.get_json("/api/v1/topics/t/erasures")["erasures"][0]["is_over"], what="the end")
         assert node.post_json("/api/v1/sql", {"q": "SELECT median(_offset) AS n FROM t"})["rows"] == [{"n": None}]
     finally:
