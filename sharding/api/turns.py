@@ -1,7 +1,7 @@
 """Limits on concurrent queries that one user may fill, but cannot close to others.
 
 A user who finds a limit reached still gets a small share beyond it. Nothing is held back for that, so a lone user has
-the whole limit, and nobody waits for a statement or a cursor that may last for minutes.
+the whole limit, and no user waits for a statement or a cursor that may last for minutes.
 """
 
 import asyncio

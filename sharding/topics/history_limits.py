@@ -1,7 +1,7 @@
 """The limits of a topic's Parquet history, and the hold that delays their unintended shortening. Does no I/O.
 
 The history follows `retention.ms` only once the topic sets it. Raising that setting, writing back its default or
-omitting `history.retention.ms` from an AlterConfigs request can therefore shorten the history, which nobody expects of
+omitting `history.retention.ms` from an AlterConfigs request can therefore shorten the history, a surprising effect of
 such a change. The previous limit then stays in force for `HOLD_MS`. The limit on size has the same rule.
 """
 
