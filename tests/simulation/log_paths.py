@@ -11,9 +11,9 @@ import msgspec
 from sharding.streams.runs.seal_job import _InputLinks
 from store.jobs import erasure_search_job
 from tests.support.environments import TMPFS
+from tests.support.worker_threads import get_process_loop
 
 from .process import DIRECTORY
-from .worker_threads import get_process_loop
 
 
 @contextmanager

@@ -27,6 +27,7 @@ from sharding.shards.shard_state import Chain
 from sharding.streams.runs.historic_splits import HistoricSplit
 from tests.support.environments import TMPFS
 from tests.support.next_commands import NEXT
+from tests.support.worker_threads import simulated_worker_threads
 
 from .admin_operations import ShardMover, TopicRecreator
 from .checkers import check
@@ -41,7 +42,6 @@ from .loops import NumberedTask
 from .options import Options, draw_options
 from .streams import SCHEMA, CountQuerier, check_replicas_agree, check_transaction_watermarks, list_view_partitions
 from .transactions import CommittedConsumer, TransactionalProducer, read_committed, read_offsets
-from .worker_threads import simulated_worker_threads
 from .workloads import (
     Consumer,
     OffsetCommitter,
@@ -454,7 +454,7 @@ def simulated_environment(world: World) -> Iterator[None]:
     root = logging.getLogger()
     level, handlers = root.level, root.handlers[:]
     with (
-        simulated_worker_threads(world),
+        simulated_worker_threads(world.engine.draw),
         patch("time.monotonic", monotonic),
         patch("time.thread_time", monotonic),
         patch("timesplit.server.isolation.QUORUM_WAIT_S", QUORUM_WAIT_S),

@@ -8,14 +8,14 @@ import pytest
 
 from store.limits.nonblocking import QueryCancelledError, before_long_work, cancellable
 from tests.simulation.engines import SeededEngine
-from tests.simulation.worker_threads import simulated_worker_threads
 from tests.simulation.world import World
+from tests.support.worker_threads import simulated_worker_threads
 
 
 def run(work):
     world = World(0, SeededEngine(0))
     loop = world.new_loop("node")
-    with simulated_worker_threads(world):
+    with simulated_worker_threads(world.engine.draw):
         task = loop.start(work())
         world.engine.run(loop, task)
     return task.result(), world.now

@@ -11,9 +11,9 @@ from pathlib import Path
 
 from sharding.api.bucket import ListedObject
 from sharding.errors import MissingObjectError, RemoteStorageError
+from tests.support.worker_threads import sleep_in_thread
 
 from ..lifecycle.disk_scan import decompress
-from ..worker_threads import sleep_in_thread
 from ..world import World
 
 URL = "s3://history/simulated"

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
-from ..worker_threads import SimEvent, SimLock
+from tests.support.worker_threads import SimEvent, SimLock
+
 from .bucket import LINGER_S
 
 MARKER_MS = 1_000

@@ -10,12 +10,12 @@ from typing import ClassVar
 from unittest.mock import patch
 
 from sharding.packs.upload_files import UploadFiles
+from tests.support.worker_threads import get_process_loop
 
 from ..lifecycle.model import Batch, BatchStatus
 from ..lifecycle.plan import STREAM, TABLE
 from ..process import NodeProcess, find_group
 from ..run import Outcome
-from ..worker_threads import get_process_loop
 from .bucket import OVERDUE_S, Fate
 from .plan import MINIMAL_PLAN
 from .story import RemoteScenario

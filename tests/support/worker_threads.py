@@ -18,8 +18,6 @@ from unittest.mock import patch
 import anyio
 from greenlet import getcurrent, greenlet
 
-from .world import World
-
 T = TypeVar("T")
 START_S = 0.0002
 WAIT_POLL_S = 0.05
@@ -96,7 +94,8 @@ class _LoopFuture(Future):
 
 
 @contextmanager
-def simulated_worker_threads(world: World) -> Iterator[None]:
+def simulated_worker_threads(draw: Callable[[], float]) -> Iterator[None]:
+    """Simulate all worker threads. Each starts after `draw()` times `START_S`."""
     thread_locals = _find_thread_locals()
 
     async def run_sync(
@@ -106,7 +105,7 @@ def simulated_worker_threads(world: World) -> Iterator[None]:
         abandon_on_cancel: bool = False,
     ) -> T:
         async with limiter or nullcontext():
-            await asyncio.sleep(START_S * world.engine.draw())
+            await asyncio.sleep(START_S * draw())
             thread = WorkerThread(lambda: work(*values), thread_locals)
             outcome = thread.step(thread.switch)
             if thread.dead:
