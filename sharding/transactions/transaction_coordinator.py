@@ -259,10 +259,17 @@ class TransactionCoordinator:
         return self._get_led_shard(name).state.section(TransactionSlots).get(name)
 
     async def abort(self, name: str, number: int) -> bool:
-        """Abort a transaction for an operator. Return False unless transaction `number` is now being completed."""
+        """Abort a transaction for an operator, and wait for its markers. Return False if it is not open."""
         decision = await self._decide(name, partial(EndTransaction, name, None, number, False, True))
         txn = decision.txn
-        return txn is not None and txn.number == number and txn.is_ending
+        if txn is None or txn.number != number or not txn.is_ending:
+            return False
+        await self._wait_for_completion(txn, asyncio.get_running_loop().time() + WAIT_S)
+        if (txn := self.describe(name)) is not None and txn.number == number and txn.is_ending:
+            raise CoordinatorNotAvailableError(
+                "The transaction is ending, but some of its markers are not written yet."
+            )
+        return True
 
     # Submitting commands
 

@@ -63,14 +63,9 @@ async def test_an_abort_of_one_partition_ends_the_whole_transaction() -> None:
         await leader.node.transaction_admin.abort(AbortSpec(topic.topic_id.bytes, 0, *identity, 0))
         for index in range(2):
             member = cluster.leader(topic, index)
-            await cluster.until(
-                lambda at=index, one=member: get_end_offsets(one, at) == (3, 3), what="the marker is written"
-            )
+            assert get_end_offsets(member, index) == (3, 3)
             assert len(member.partition(topic, index).read(0, 1_000).aborted) == 1
-        await cluster.until(
-            lambda: coordinator.node.transaction_admin.describe(name).state == "CompleteAbort",
-            what="all markers are written",
-        )
+        assert coordinator.node.transaction_admin.describe(name).state == "CompleteAbort"
         assert coordinator.node.transaction_admin.describe(name).begun_ms == -1
 
 

@@ -10,7 +10,7 @@ import pytest
 from raft.interfaces import NodeId
 from sharding.api.groups import CommittedOffset
 from sharding.api.topics import NewTopic, Topic
-from sharding.api.transactions import OffsetCommitSpec
+from sharding.api.transactions import AbortSpec, OffsetCommitSpec
 from sharding.errors import (
     CoordinatorNotAvailableError,
     NotCoordinatorError,
@@ -89,6 +89,19 @@ async def test_a_reelected_coordinator_continues_to_send_markers() -> None:
             await scenario.transfer_to(shard_id, first)
             assert scenario.phase is Phase.COMMITTING
         await scenario.until_stable()
+
+
+async def test_an_operators_abort_succeeds_only_once_its_marker_is_written() -> None:
+    async with open_scenario() as scenario:
+        leader = scenario.cluster.leader("out")
+        (producer,) = leader.partition("out").producers()
+        request = AbortSpec(scenario.topic.topic_id.bytes, 0, producer.producer_id, producer.epoch, 0)
+        with patch.object(TransactionCoordinator, "_send_markers_to", _drop_markers):
+            for _ in range(2):
+                with pytest.raises(NotLeaderError):
+                    await leader.node.transaction_admin.abort(request)
+        await leader.node.transaction_admin.abort(request)
+        assert leader.partition("out").last_stable_offset == 2
 
 
 async def _drop_markers(_self: TransactionCoordinator, _node: int | None, markers: Sequence[Marker]) -> Sequence[bool]:
