@@ -9,6 +9,7 @@ its Python implementation.
 
 import re
 import shutil
+import sys
 import sysconfig
 from pathlib import Path
 
@@ -46,6 +47,8 @@ class BuildUnderOneName(build):
 
 # Free-threaded Python has no limited API before 3.15, and setuptools fails if it is requested.
 HAS_LIMITED_API = not sysconfig.get_config_var("Py_GIL_DISABLED")
+# Newer headers change the compiled code even under the limited API, so a kernel works only from its own version on.
+PYTHON_TAG = f"cp{sys.version_info.major}{sys.version_info.minor}"
 
 KERNEL = Extension(
     "store._kernel",
@@ -60,5 +63,5 @@ KERNEL = Extension(
 setup(
     cmdclass={"build": BuildUnderOneName},
     ext_modules=[KERNEL],
-    options={"bdist_wheel": {"py_limited_api": "cp311"}} if HAS_LIMITED_API else {},
+    options={"bdist_wheel": {"py_limited_api": PYTHON_TAG}} if HAS_LIMITED_API else {},
 )
