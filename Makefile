@@ -10,7 +10,8 @@
 # make docs                  Build the manual as a searchable site in build/docs. Fails on a broken link.
 # make flight-messages       Regenerate gateway/flight/protocol/ from Apache Arrow's .proto files.
 # make python-api            Regenerate docs/reference/python-api.md from signatures and docstrings.
-# make shake ONLY=tests/browser          Run tests with random pauses and a slow replica, to expose races.
+# make shake                 Run the changed test files ten times with random pauses and a slow replica, to expose races.
+# make shake BASE=HEAD~3     Do so for the files that changed since this commit. ONLY=PATHS runs those once, or TIMES times.
 # make study                 Measure cost curves and inserts into build/study/ (20 minutes). Resumable.
 # make headlines             Measure the summary of docs/performance.md on this commit (two hours). Resumable.
 #
@@ -127,7 +128,7 @@ system-suite: $(STAMPS)/dev $(STAMPS)/tools
 	$(PYTEST) --tier system
 
 shake: $(STAMPS)/dev $(STAMPS)/tools
-	$(BIN)/python -m pytest -p tests.random_pauses -p tests.slow_node -m "not evidence" -p no:cacheprovider --numprocesses $$(($(TESTERS) + 2)) --dist worksteal $(ONLY)
+	$(BIN)/python -m tests.shake --processes $(TESTERS) $(BASE:%=--base %) $(TIMES:%=--times %) -- $(ONLY)
 
 # The tests read these variables with `get_size` of tests/support/tiers.py.
 SIZES := SEEDS FIRST KINDS ENGINE FAULTS FOR_S FRAMES FUZZ_MINUTES MINUTES RATE AGE_S KILL_S
