@@ -4,8 +4,8 @@ Each takes an engine and raises AssertionError if it succeeds: a `ViolationError
 assertions.
 """
 
-from raft.core.messages import AppendRequest, TimeoutNow
-from raft.interfaces import Term
+from raft.core.messages import AppendRequest, Heartbeat, TimeoutNow
+from raft.interfaces import Index, Term
 from tests.simulation.cores.by_hand import ManualGroup
 from tests.simulation.cores.engines import Engine
 
@@ -349,6 +349,70 @@ def installed_log_extends_past_checkpoint(engine: Engine) -> None:
     assert lagging.applied == group.members[1].applied, group.describe()
 
 
+def truncated_configuration(engine: Engine) -> None:
+    """A member must return to the previous configuration when a new leader truncates its uncommitted change."""
+    group = start_group(engine)
+    one = group.members[1]
+    assert one.core is not None
+    group.partition((2, 3))
+    one.core.change(group.peers(1, 2))
+    group.drive(one)
+    group.settle(2_000)
+    group.partition((1, 2, 3))
+    group.settle(1_000)
+    assert one.configuration == group.leader.configuration, group.describe()
+
+
+def damaged_voter(engine: Engine) -> None:
+    """A member that has lost a committed entry must not elect the member that never had it."""
+    group = start_group(engine)
+    group.partition((1, 2))
+    group.propose(group.members[1])
+    group.settle(200)
+    two = group.members[2]
+    group.checker.on_damaged(two)
+    group.crash(2)
+    two.disk.lose(two.disk.log.last_index - 1)
+    two.disk.is_damaged = True
+    group.partition((2, 3))
+    group.start(2)
+    group.settle(2_000)
+    group.partition((1, 2, 3))
+    group.settle(2_000)
+    group.checker.check_end(two)
+
+
+def write_ends_after_truncation(engine: Engine) -> None:
+    """An entry is replaced while it is being written, so the end of that write must not acknowledge its successor."""
+    group = start_group(engine)
+    one = group.members[1]
+    group.partition((2, 3))
+    group.suspended.add(1)
+    group.propose(one)
+    group.settle(2_000)
+    leader = group.leader
+    assert leader.core is not None
+    # The write must include the new term, or node 1 could not respond when it ends.
+    group.step(leader.node_id, 1, Heartbeat(leader.core.term, Index(0), 0))
+    one.writing, one.waiting = one.waiting, []
+    common = Index(one.log.last_index - 1)
+    request = AppendRequest(
+        term=leader.core.term,
+        prev_index=common,
+        prev_term=leader.log.term(common),
+        entries=[leader.log.entry(common + 1)],
+        committed=common,
+        round=0,
+    )
+    group.step(leader.node_id, 1, request)
+    assert one.log.entry(common + 1).term == leader.core.term, group.describe()
+    group.on_written(one)
+    group.partition((1, 2, 3))
+    group.suspended.clear()
+    group.settle(500)
+    group.checker.check_end(one)
+
+
 ATTACKS = (
     leader_loses_its_no_op,
     leader_crashes_before_write,
@@ -367,4 +431,7 @@ ATTACKS = (
     leader_that_leaves_and_reaches_one_voter,
     commit_index_below_log_start,
     installed_log_extends_past_checkpoint,
+    truncated_configuration,
+    damaged_voter,
+    write_ends_after_truncation,
 )

@@ -16,32 +16,30 @@ from raft.core.read_index import ConfirmedRead, ForwardedReads, ReadRounds, Unco
 from raft.core.state_machine import RaftCore
 from raft.core.unstable_log import UnstableLog
 from raft.interfaces import Index, NodeId
+from tests.simulation.cores import attacks
 from tests.simulation.cores.engines import NATIVE, Engine
 from tests.simulation.cores.member import Disk, Member
 from tests.simulation.cores.world import World
 
 Mutation = Callable[[], AbstractContextManager[None]]
+# A bug that shows in 1 of 100 histories is practically never missed. A rarer one needs an attack.
+SEEDS_MAX = 2_000
 
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A planted bug that its `attack` must expose, or else `seeds_max` histories of its `theme` (None for any).
-
-    The search starts at `likely_seed` and wraps around, so an outdated value costs only time.
-    """
+    """A planted bug that its `attack` must expose, or else a random history of its `theme` (None for any)."""
 
     name: str
     planted: Mutation
-    seeds_max: int = 0
     theme: str | None = None
     attack: Callable[[Engine], None] | None = None
     engine: Engine = NATIVE
-    likely_seed: int = 0
 
     def find_failure(self) -> tuple[int, Exception] | None:
         """Return a seed that exposes the bug and its error, or None if no seed does."""
         with self.planted():
-            for seed in (*range(self.likely_seed, self.seeds_max or 1), *range(self.likely_seed)):
+            for seed in range(1 if self.attack else SEEDS_MAX):
                 try:
                     if self.attack is not None:
                         self.attack(self.engine)
@@ -56,15 +54,13 @@ MUTANTS: list[Mutant] = []
 
 
 def mutant(
-    seeds_max: int = 0,
     theme: str | None = None,
     attack: Callable[[Engine], None] | None = None,
     engine: Engine = NATIVE,
-    likely_seed: int = 0,
 ) -> Callable[[Callable[[], Iterator[None]]], Mutation]:
     def register(plant: Callable[[], Iterator[None]]) -> Mutation:
         planted = contextmanager(plant)
-        MUTANTS.append(Mutant(plant.__name__, planted, seeds_max, theme, attack, engine, likely_seed))
+        MUTANTS.append(Mutant(plant.__name__, planted, theme, attack, engine))
         return planted
 
     return register
@@ -74,7 +70,7 @@ def replaced(owner: type, name: str, new: object) -> AbstractContextManager[obje
     return patch.object(owner, name, new)
 
 
-@mutant(30)
+@mutant()
 def acknowledges_before_the_fsync() -> Iterator[None]:
     def acknowledge(self: FollowerRole) -> None:
         state = self._state
@@ -96,7 +92,7 @@ def acknowledges_before_the_fsync() -> Iterator[None]:
         yield
 
 
-@mutant(100)
+@mutant()
 def counts_itself_before_the_fsync() -> Iterator[None]:
     def majority_match(self: LeaderRole) -> int:
         matches = [member.match for member in self._members.values() if member.is_voter]
@@ -109,7 +105,7 @@ def counts_itself_before_the_fsync() -> Iterator[None]:
         yield
 
 
-@mutant(50, theme="duels")
+@mutant(theme="duels")
 def sends_a_vote_that_is_not_durable() -> Iterator[None]:
     def on_durable(self: VoteGranter) -> None:
         if self._pending_vote is not None:
@@ -120,7 +116,7 @@ def sends_a_vote_that_is_not_durable() -> Iterator[None]:
         yield
 
 
-@mutant(600)
+@mutant()
 def votes_twice_in_a_term() -> Iterator[None]:
     def answer_vote(self: VoteGranter, sender: int, request: object) -> bool:
         self._state.send(sender, VoteResponse(self._state.term, is_granted=True))
@@ -130,13 +126,13 @@ def votes_twice_in_a_term() -> Iterator[None]:
         yield
 
 
-@mutant(150)
+@mutant()
 def votes_for_a_shorter_log() -> Iterator[None]:
     with replaced(VoteGranter, "_may_vote_for", lambda _self, _request: True):
         yield
 
 
-@mutant(100, theme="figure 8")
+@mutant(theme="figure 8")
 def commits_an_old_term_by_counting() -> Iterator[None]:
     original = LeaderRole.commit
 
@@ -151,7 +147,7 @@ def commits_an_old_term_by_counting() -> Iterator[None]:
         yield
 
 
-@mutant(30)
+@mutant()
 def truncates_without_a_conflict() -> Iterator[None]:
     def fit_in(self: FollowerRole, request: AppendRequest) -> Index | None:
         tail = self._state.unstable
@@ -168,7 +164,7 @@ def truncates_without_a_conflict() -> Iterator[None]:
         yield
 
 
-@mutant(500)
+@mutant()
 def skips_the_previous_entry_check() -> Iterator[None]:
     def fit_in(self: FollowerRole, request: AppendRequest) -> Index | None:
         tail = self._state.unstable
@@ -188,7 +184,7 @@ def skips_the_previous_entry_check() -> Iterator[None]:
         yield
 
 
-@mutant(600)
+@mutant()
 def reads_without_confirming_leadership() -> Iterator[None]:
     def read_index(self: RaftCore, context: object) -> None:
         self._require_ready_leader()
@@ -198,7 +194,7 @@ def reads_without_confirming_leadership() -> Iterator[None]:
         yield
 
 
-@mutant(800)
+@mutant()
 def reads_before_its_no_op_is_committed() -> Iterator[None]:
     def read_index(self: RaftCore, context: object) -> None:
         if self._leadership is None:
@@ -212,7 +208,7 @@ def reads_before_its_no_op_is_committed() -> Iterator[None]:
         yield
 
 
-@mutant(5000, theme="late")
+@mutant(attack=attacks.read_confirmed_by_old_response)
 def confirms_reads_that_began_after_the_round() -> Iterator[None]:
     def add(self: ReadRounds, asker: int, context: object, committed: Index) -> None:
         self._waiting.append(UnconfirmedRead(self.newest, asker, context, committed))
@@ -221,7 +217,7 @@ def confirms_reads_that_began_after_the_round() -> Iterator[None]:
         yield
 
 
-@mutant(200, theme="late")
+@mutant(theme="late")
 def numbers_forwarded_reads_from_zero() -> Iterator[None]:
     original = ForwardedReads.__init__
 
@@ -233,7 +229,7 @@ def numbers_forwarded_reads_from_zero() -> Iterator[None]:
         yield
 
 
-@mutant(600)
+@mutant()
 def changes_members_before_the_last_change_is_committed() -> Iterator[None]:
     original = LeaderRole.continue_conf_change
 
@@ -247,7 +243,7 @@ def changes_members_before_the_last_change_is_committed() -> Iterator[None]:
         yield
 
 
-@mutant(150)
+@mutant()
 def changes_two_voters_at_once() -> Iterator[None]:
     def next_step(_current: Configuration, wanted: Configuration, *_: object) -> Configuration | None:
         return wanted if wanted != _current else None
@@ -256,13 +252,13 @@ def changes_two_voters_at_once() -> Iterator[None]:
         yield
 
 
-@mutant(500, theme="members")
+@mutant(attack=attacks.truncated_configuration)
 def forgets_to_roll_a_configuration_back() -> Iterator[None]:
     with replaced(ConfigurationHistory, "cut", lambda _self, _to_index: False):
         yield
 
 
-@mutant(200)
+@mutant()
 def a_removed_member_disrupts() -> Iterator[None]:
     """Disable pre-vote and leader stickiness."""
 
@@ -283,7 +279,7 @@ def a_removed_member_disrupts() -> Iterator[None]:
         yield
 
 
-@mutant(60)
+@mutant()
 def counts_learners() -> Iterator[None]:
     def majority_match(self: LeaderRole) -> int:
         matches = [member.match for member in self._members.values()]
@@ -295,7 +291,7 @@ def counts_learners() -> Iterator[None]:
         yield
 
 
-@mutant(400, likely_seed=173)
+@mutant(attack=attacks.leader_that_leaves_and_reaches_one_voter)
 def counts_itself_after_its_removal() -> Iterator[None]:
     def majority_match(self: LeaderRole) -> int:
         matches = [member.match for member in self._members.values() if member.is_voter]
@@ -307,7 +303,7 @@ def counts_itself_after_its_removal() -> Iterator[None]:
         yield
 
 
-@mutant(400, theme="splits")
+@mutant(theme="splits")
 def counts_a_vote_twice() -> Iterator[None]:
     original = VoteTally.grant
 
@@ -323,7 +319,7 @@ def counts_a_vote_twice() -> Iterator[None]:
         yield
 
 
-@mutant(3000, theme="echoes")
+@mutant(attack=attacks.acknowledgement_of_an_old_term)
 def counts_a_late_acknowledgement_of_an_older_term() -> Iterator[None]:
     original = RaftCore._handle_other_term
 
@@ -336,7 +332,7 @@ def counts_a_late_acknowledgement_of_an_older_term() -> Iterator[None]:
         yield
 
 
-@mutant(400)
+@mutant()
 def heartbeat_commits_unmatched_entries() -> Iterator[None]:
     def send_heartbeats(self: LeaderRole) -> None:
         state = self._state
@@ -355,7 +351,7 @@ def heartbeat_commits_unmatched_entries() -> Iterator[None]:
         yield
 
 
-@mutant(500)
+@mutant()
 def append_commits_unmatched_entries() -> Iterator[None]:
     original = FollowerRole.on_append_request
 
@@ -368,7 +364,7 @@ def append_commits_unmatched_entries() -> Iterator[None]:
         yield
 
 
-@mutant(1000, theme="damage", likely_seed=128)
+@mutant(attack=attacks.damaged_voter)
 def damaged_members_vote() -> Iterator[None]:
     def may_vote_for(self: VoteGranter, request: object) -> bool:
         tail = self._state.unstable
@@ -378,7 +374,7 @@ def damaged_members_vote() -> Iterator[None]:
         yield
 
 
-@mutant(60, theme="damage")
+@mutant(theme="damage")
 def damaged_members_heal_too_early() -> Iterator[None]:
     original = FollowerRole.on_append_request
 
@@ -390,7 +386,7 @@ def damaged_members_heal_too_early() -> Iterator[None]:
         yield
 
 
-@mutant(300, theme="doubt")
+@mutant(theme="doubt")
 def doubtful_members_vote_as_if_intact() -> Iterator[None]:
     def set_doubtful(self: FollowerRole, is_doubtful: bool) -> None:
         """Ignore the value."""
@@ -399,7 +395,7 @@ def doubtful_members_vote_as_if_intact() -> Iterator[None]:
         yield
 
 
-@mutant(300, theme="doubt")
+@mutant(theme="doubt")
 def counts_doubtful_votes_in_full() -> Iterator[None]:
     def elects(self: VoteTally, voters: Sequence[NodeId]) -> bool:
         return sum(node in self.granted for node in voters) > len(voters) // 2
@@ -408,7 +404,7 @@ def counts_doubtful_votes_in_full() -> Iterator[None]:
         yield
 
 
-@mutant(1000, theme="doubt")
+@mutant(theme="doubt")
 def a_doubtful_candidate_counts_itself_in_full() -> Iterator[None]:
     def votes_for_itself(self: Campaign) -> None:
         self._tally.grant(self._state.node_id, is_doubtful=False)
@@ -417,7 +413,7 @@ def a_doubtful_candidate_counts_itself_in_full() -> Iterator[None]:
         yield
 
 
-@mutant(600, theme="doubt")
+@mutant(theme="doubt")
 def forgets_its_doubt_at_the_second_start() -> Iterator[None]:
     original = Member.start
 
@@ -430,7 +426,7 @@ def forgets_its_doubt_at_the_second_start() -> Iterator[None]:
         yield
 
 
-@mutant(300, theme="doubt")
+@mutant(theme="doubt")
 def doubt_ends_with_any_commit_index() -> Iterator[None]:
     """End the doubt even on a commit index of an older term, which says nothing about later commits."""
 
@@ -441,13 +437,13 @@ def doubt_ends_with_any_commit_index() -> Iterator[None]:
         yield
 
 
-@mutant(1000, theme="growth")
+@mutant(theme="growth")
 def calls_a_configuration_durable_before_its_mark() -> Iterator[None]:
     with replaced(Disk, "mark_configuration", lambda _self: None):
         yield
 
 
-@mutant(1000, theme="tails", likely_seed=265)
+@mutant(attack=attacks.write_ends_after_truncation)
 def acknowledges_an_entry_that_was_cut() -> Iterator[None]:
     def on_persisted(self: UnstableLog, _term: int, index: Index) -> bool:
         if index <= self.persisted:
@@ -474,13 +470,13 @@ def truncations_ignored() -> Iterator[None]:
         yield
 
 
-@mutant(100)
+@mutant()
 def never_retries_a_silent_follower() -> Iterator[None]:
     with replaced(LeaderRole, "_retry_if_stalled", lambda _self, _member: None):
         yield
 
 
-@mutant(1500, theme="members")
+@mutant(attack=attacks.leader_that_leaves_two_voters)
 def a_removed_leader_does_not_campaign_again() -> Iterator[None]:
     original = ConfigurationHistory._note
 
@@ -492,7 +488,7 @@ def a_removed_leader_does_not_campaign_again() -> Iterator[None]:
         yield
 
 
-@mutant(40)
+@mutant()
 def counts_sent_entries_as_matched() -> Iterator[None]:
     """As in stock pysyncobj, count all sent entries as matched when any acknowledgement arrives."""
     original = Progress.on_accepted

@@ -27,7 +27,7 @@ __all__ = ["MUTANTS"]
 planted = partial(mutant, engine=PYSYNCOBJ)
 
 
-@planted(60, theme="splits")
+@planted(theme="splits")
 def truncates_always() -> Iterator[None]:
     """As stock pysyncobj does, truncate the log after the previous entry even if there is no conflict."""
 
@@ -44,7 +44,7 @@ def does_not_clamp_the_commit_index() -> Iterator[None]:
         yield
 
 
-@planted(60, theme="damage")
+@planted(theme="damage")
 def votes_while_damaged() -> Iterator[None]:
     never_damaged = property(lambda _self: False, lambda _self, _value: None)
     with patch.object(HardenedSyncObj, "is_damaged", never_damaged, create=True):
