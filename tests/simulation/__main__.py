@@ -37,6 +37,7 @@ from .run import Outcome, simulate
 from .scale_out import plan as scale_out_plan
 from .scale_out.mutants import SCALE_OUT_MUTANTS
 from .scale_out.story import simulate_scale_out
+from .search import SEEDS_MAX
 from .sync import plan as sync_plan
 from .sync.mutants import SYNC_MUTANTS
 from .sync.story import simulate_sync
@@ -147,13 +148,10 @@ def _search_for_mutants(mutants: Sequence[Mutant], name_filter: str, engine: str
         found = search_for_bug(mutant, engine=engine)
         if found is None:
             missed += 1
-            print(f"{mutant.name}: NOT FOUND in {mutant.seeds_max} seeds", flush=True)
+            print(f"{mutant.name}: NOT FOUND in {SEEDS_MAX} seeds", flush=True)
         else:
             cpu_s = time.process_time() - started
-            print(
-                f"{mutant.name}: seed {found[0]} of {mutant.seeds_max}, {cpu_s:.1f} s: {found[1].problems[0][:160]}",
-                flush=True,
-            )
+            print(f"{mutant.name}: seed {found.seed}, {cpu_s:.1f} s: {found.problems[0][:160]}", flush=True)
     return missed
 
 

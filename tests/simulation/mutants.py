@@ -1,7 +1,7 @@
-"""Planted bugs (mutants) for whole nodes. The simulator must find each one within a stated number of seeds.
+"""Planted bugs (mutants) for whole nodes. The simulator must find each one in a bounded search.
 
 A mutant patches production classes and selects the faults that expose the bug. `python -m tests.simulation --mutants`
-reports how many seeds it took to find each.
+reports the first seed that finds each.
 """
 
 import asyncio
@@ -48,10 +48,9 @@ from store.runs import writer as run_writer
 from . import schedules
 from .process import NodeProcess
 from .run import Outcome, simulate
+from .search import search_for_problem
 
 BugPatch = AbstractContextManager[object]
-# A schedule finds its bug with nearly every seed. The other seeds allow for an unusual delay in the first.
-DIRECTED_SEEDS_MAX = 3
 POWER_CUTS = {"power cut": 1.0, "power cut of all": 1.0, "power cut inside a disk call": 1.0}
 UNRELIABLE_NETWORK = {"wild network": 3.0, "slow network": 1.0}
 DISCONNECTS = {"break client connections": 3.0}
@@ -60,26 +59,22 @@ FAILOVERS = {"kill": 1.0, "isolate": 2.0, "pause": 1.0, "split": 1.0}
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A planted bug that must be found within `seeds_max` histories with the options in `fixed`.
+    """A planted bug that must be found in histories with the options in `fixed`.
 
     `run` runs one history. Only a problem that contains `rule` counts as finding the bug.
     """
 
     name: str
     plant: Callable[[], BugPatch]
-    seeds_max: int
     fixed: dict[str, object]
     run: Callable[..., Outcome] = simulate
     rule: str = ""
 
 
-def _mutant(
-    name: str, plant: Callable[[], BugPatch], seeds_max: int, faults: dict[str, float], **fixed: object
-) -> Mutant:
+def _mutant(name: str, plant: Callable[[], BugPatch], faults: dict[str, float], **fixed: object) -> Mutant:
     return Mutant(
         name,
         plant,
-        seeds_max,
         {
             "has_streams": False,
             "is_changing": False,
@@ -92,22 +87,15 @@ def _mutant(
 
 
 def make_directed(plant: Callable[[], BugPatch], rule: str, schedule: type, **fixed: object) -> Mutant:
-    return Mutant(plant.__name__.replace("_", " "), plant, DIRECTED_SEEDS_MAX, fixed, schedule.simulate, rule)
+    return Mutant(plant.__name__.replace("_", " "), plant, fixed, schedule.simulate, rule)
 
 
-def search_for_bug(
-    mutant: Mutant, first_seed: int = 0, engine: str = "seeded", seeds_max: int | None = None
-) -> tuple[int, Outcome] | None:
-    """Return the number of seeds it took to find the bug and the failing outcome, or None if it was not found."""
-    for count in range(1, (seeds_max or mutant.seeds_max) + 1):
+def search_for_bug(mutant: Mutant, engine: str = "seeded") -> Outcome | None:
+    def run_with_bug(seed: int) -> Outcome:
         with mutant.plant():
-            outcome = mutant.run(first_seed + count - 1, engine, **mutant.fixed)
-        if any(mutant.rule in problem for problem in outcome.problems):
-            # A patch with an outdated signature would fail every history and prove nothing.
-            assert not any("TypeError: " in problem for problem in outcome.problems), f"{mutant.name}: outdated patch"
-            outcome.problems.sort(key=lambda problem: mutant.rule not in problem)
-            return count, outcome
-    return None
+            return mutant.run(seed, engine, **mutant.fixed)
+
+    return search_for_problem(run_with_bug, mutant.rule)
 
 
 def acknowledged_before_it_is_durable() -> BugPatch:
@@ -469,24 +457,23 @@ TRANSACTIONS = {"nodes": 3, "transactors": 2, "producers": 1, "produce_s": 0.04,
 SHORT_LOGS = {"log_keep_bytes": 1 << 10, "segment_bytes": 8 << 10, "checkpoint_bytes": 2 << 10, "produce_s": 0.04}
 
 MUTANTS: Sequence[Mutant] = (
-    _mutant("acknowledged before it is durable", acknowledged_before_it_is_durable, 10, POWER_CUTS, nodes=3),
-    _mutant("vote not persisted", vote_not_persisted, 10, POWER_CUTS, nodes=3, fault_s=0.2),
+    _mutant("acknowledged before it is durable", acknowledged_before_it_is_durable, POWER_CUTS, nodes=3),
+    _mutant("vote not persisted", vote_not_persisted, POWER_CUTS, nodes=3, fault_s=0.2),
     make_directed(acknowledged_entries_truncated, LOST_BATCH, schedules.RepeatedAppend),
     make_directed(stale_read, "register group", schedules.IsolatedCoordinator),
-    _mutant("votes for anybody", votes_for_anybody, 10, FAILOVERS | {"slow disk": 1.0}, nodes=3, **FREQUENT_FAULTS),
+    _mutant("votes for anybody", votes_for_anybody, FAILOVERS | {"slow disk": 1.0}, nodes=3, **FREQUENT_FAULTS),
     make_directed(elected_by_a_minority, "", schedules.LaggingCandidate),
     make_directed(doubtful_vote_counted_fully, LOST_BATCH, schedules.CorruptTail),
-    _mutant("admission not rebuilt", admission_not_rebuilt, 10, FAILOVERS, nodes=3),
-    _mutant("producers lost at a failover", producers_lost_at_failover, 10, FAILOVERS | DISCONNECTS, nodes=3),
+    _mutant("admission not rebuilt", admission_not_rebuilt, FAILOVERS, nodes=3),
+    _mutant("producers lost at a failover", producers_lost_at_failover, FAILOVERS | DISCONNECTS, nodes=3),
     make_directed(producers_not_in_the_checkpoint, "duplicate", schedules.RetryAfterRestart),
-    _mutant("leader epoch decreases", leader_epoch_decreases, 10, FAILOVERS, nodes=3),
-    _mutant("responses reordered", responses_reordered, 5, FAILOVERS, nodes=3, inflight=5, partitions=3),
-    _mutant("acknowledged before commit", acknowledged_before_commit, 10, FAILOVERS, nodes=3),
+    _mutant("leader epoch decreases", leader_epoch_decreases, FAILOVERS, nodes=3),
+    _mutant("responses reordered", responses_reordered, FAILOVERS, nodes=3, inflight=5, partitions=3),
+    _mutant("acknowledged before commit", acknowledged_before_commit, FAILOVERS, nodes=3),
     make_directed(wiped_voter_accepted, LOST_BATCH, schedules.WipedFollower),
     _mutant(
         "packs not durable",
         packs_not_durable,
-        10,
         {"power cut": 3.0, "power cut of all": 2.0},
         nodes=1,
         **SHORT_LOGS,
@@ -495,7 +482,6 @@ MUTANTS: Sequence[Mutant] = (
     _mutant(
         "log installed without packs",
         log_installed_without_packs,
-        10,
         {"isolate": 2.0, "pause": 2.0},
         nodes=3,
         **SHORT_LOGS,
@@ -504,19 +490,17 @@ MUTANTS: Sequence[Mutant] = (
     _mutant(
         "runs not durable",
         runs_not_durable,
-        10,
         {"power cut": 3.0, "power cut of all": 2.0},
         nodes=1,
         has_streams=True,
         fault_s=1.0,
         seconds=5.0,
     ),
-    _mutant("format raised too early", format_raised_too_early, 5, {"kill": 1.0}, nodes=3, has_upgrades=True),
-    _mutant("two timekeepers", two_timekeepers, 5, FAILOVERS, nodes=3, has_streams=True),
+    _mutant("format raised too early", format_raised_too_early, {"kill": 1.0}, nodes=3, has_upgrades=True),
+    _mutant("two timekeepers", two_timekeepers, FAILOVERS, nodes=3, has_streams=True),
     _mutant(
         "dropped without a barrier",
         dropped_without_a_barrier,
-        10,
         {"old catalog": 1.0},
         nodes=3,
         topics_created=8,
@@ -526,16 +510,14 @@ MUTANTS: Sequence[Mutant] = (
     _mutant(
         "transactions not in the checkpoint",
         transactions_not_in_the_checkpoint,
-        10,
         {"kill": 3.0, "stop": 2.0},
         checkpoint_bytes=2048,
         **TRANSACTIONS,
     ),
-    _mutant("uncommitted records shown", uncommitted_records_shown, 5, FAILOVERS, **TRANSACTIONS),
+    _mutant("uncommitted records shown", uncommitted_records_shown, FAILOVERS, **TRANSACTIONS),
     _mutant(
         "abort covers only newest split",
         abort_covers_only_newest_split,
-        10,
         {"kill": 1.0},
         has_streams=True,
         **TRANSACTIONS,
@@ -543,7 +525,6 @@ MUTANTS: Sequence[Mutant] = (
     _mutant(
         "watermark passes open transaction",
         watermark_passes_open_transaction,
-        10,
         {"kill": 1.0},
         has_streams=True,
         **TRANSACTIONS,
@@ -551,17 +532,14 @@ MUTANTS: Sequence[Mutant] = (
     _mutant(
         "watermark follows aborted records",
         watermark_follows_aborted_records,
-        10,
         {"kill": 1.0},
         has_streams=True,
         **TRANSACTIONS,
     ),
-    _mutant("markers lost at a failover", markers_lost_at_failover, 20, FAILOVERS, **TRANSACTIONS),
-    _mutant(
-        "markers sent before decision commits", markers_sent_before_decision_commits, 10, FAILOVERS, **TRANSACTIONS
-    ),
-    _mutant("pending offsets shown", pending_offsets_shown, 5, FAILOVERS, **TRANSACTIONS),
-    _mutant("one epoch for all transactions", one_epoch_for_all_transactions, 10, FAILOVERS, **TRANSACTIONS),
+    _mutant("markers lost at a failover", markers_lost_at_failover, FAILOVERS, **TRANSACTIONS),
+    _mutant("markers sent before decision commits", markers_sent_before_decision_commits, FAILOVERS, **TRANSACTIONS),
+    _mutant("pending offsets shown", pending_offsets_shown, FAILOVERS, **TRANSACTIONS),
+    _mutant("one epoch for all transactions", one_epoch_for_all_transactions, FAILOVERS, **TRANSACTIONS),
 )
 
 # These are too rare in whole-node histories, so the simulator in `cores/` covers them. A forgotten vote needs two
@@ -571,11 +549,10 @@ NOT_FOUND: Sequence[Mutant] = (
     _mutant(
         "old term committed by counting",
         old_term_committed_by_counting,
-        100,
         FAILOVERS | UNRELIABLE_NETWORK,
         nodes=5,
         append_bytes_max=300,
         **FREQUENT_FAULTS,
     ),
-    _mutant("vote forgotten", vote_forgotten, 60, {"crowded election": 1.0}, nodes=3, fault_s=1.0, seconds=8.0),
+    _mutant("vote forgotten", vote_forgotten, {"crowded election": 1.0}, nodes=3, fault_s=1.0, seconds=8.0),
 )

@@ -8,6 +8,7 @@ import pytest
 from sharding.files.rule import FileAction, FileRole, decide
 from sharding.streams.runs.sealer import Sealer
 from tests.simulation.scale_out.schedules import RetiredOnlyReplica
+from tests.simulation.search import search_for_problem
 
 
 def skip_confirmations(file, split):
@@ -31,7 +32,7 @@ def delete_proposed_runs(file, split):
 )
 def test_a_planted_bug_is_found(bug, expected):
     with patch("sharding.files.collector.decide", bug):
-        assert any(expected in one for one in RetiredOnlyReplica.simulate(0).problems)
+        assert search_for_problem(RetiredOnlyReplica.simulate, expected)
 
 
 def test_a_run_that_is_deleted_just_before_its_publication_is_found():
@@ -52,4 +53,4 @@ def test_a_run_that_is_deleted_just_before_its_publication_is_found():
         patch.object(Sealer, "_seal_one", seal_with_a_collection),
         patch("sharding.files.collector.decide", delete_proposed_runs),
     ):
-        assert any("published afterwards" in one for one in RetiredOnlyReplica.simulate(0).problems)
+        assert search_for_problem(RetiredOnlyReplica.simulate, "published afterwards")

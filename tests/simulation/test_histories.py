@@ -3,18 +3,21 @@
 import os
 import subprocess
 import sys
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 
 from tests.simulation.engines import ENGINES
+from tests.simulation.options import draw_options
 from tests.simulation.run import HASHED_TYPES, deterministic_hashes, simulate
+from tests.simulation.search import search_for_events
 from tests.support.tiers import sampled
 
 ROOT = Path(__file__).parent.parent.parent
 SEEDS = range(20)
 STREAM_SEED = 5  # Only this seed has streams, because they are the most expensive part.
-# On the seeded engine, these seeds cover joins, moves, upgrades, recreated topics, packs, transactions and streams.
+# The options of these seeds cover joins, moves, upgrades, recreated topics, packs, transactions and streams.
 QUICK_SEEDS = {"seeded": (0, 1, 2, 4, STREAM_SEED), "trio": (1,)}
 HISTORIES = [
     pytest.param(seed, engine, marks=() if seed in QUICK_SEEDS[engine] else pytest.mark.evidence)
@@ -30,11 +33,10 @@ PRINT_DIGESTS = (
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize(("seed", "engine"), HISTORIES)
 def test_a_history_is_clean(seed: int, engine: str) -> None:
-    """Replay with `make simulate SEED=…  ENGINE=…`."""
-    outcome = simulate(seed, engine, seconds=2.0, has_streams=seed == STREAM_SEED)
-    assert outcome.problems == []
-    assert outcome.metrics["records acknowledged"] > 0, "the history acknowledged no records"
-    assert seed != STREAM_SEED or outcome.counts["merges"], "the stream was never sealed"
+    """Faults may prevent all progress. The search then continues with the same options."""
+    options = draw_options(seed, seconds=2.0, has_streams=seed == STREAM_SEED)
+    expected = ["records acknowledged", "merges"] if options.has_streams else ["records acknowledged"]
+    search_for_events(simulate, expected, seed, engine=engine, **asdict(options))
 
 
 @pytest.mark.timeout(240)

@@ -36,7 +36,7 @@ REQUIRED_BUGS = {
 @pytest.mark.timeout(240)
 def test_a_planted_bug_is_found() -> None:
     (mutant,) = (one for one in MUTANTS if one.name == "markers sent before decision commits")
-    assert search_for_bug(mutant) is not None, f"not found in {mutant.seeds_max} seeds"
+    assert search_for_bug(mutant) is not None
 
 
 def test_every_required_bug_has_a_mutant() -> None:

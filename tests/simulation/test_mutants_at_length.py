@@ -1,17 +1,18 @@
-"""Every planted bug is found within its seed budget."""
+"""The planted bugs of every kind of history are found."""
 
 import pytest
 
-from .lifecycle.mutants import LIFECYCLE_MUTANTS
-from .mutants import MUTANTS, Mutant, search_for_bug
-from .scale_out.mutants import SCALE_OUT_MUTANTS
+from tests.simulation.__main__ import KINDS
+from tests.simulation.mutants import Mutant, search_for_bug
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3600)]
 
+MUTANTS = [pytest.param(one, id=f"{name}: {one.name}") for name, kind in KINDS.items() for one in kind.mutants]
 
-@pytest.mark.parametrize("mutant", [*MUTANTS, *LIFECYCLE_MUTANTS, *SCALE_OUT_MUTANTS], ids=lambda mutant: mutant.name)
-def test_a_planted_bug_is_found(mutant: Mutant) -> None:
+
+@pytest.mark.parametrize("mutant", MUTANTS)
+def test_a_planted_bug_is_found_in_a_history_that_is_clean_without_it(mutant: Mutant) -> None:
     found = search_for_bug(mutant)
-    assert found is not None, f"not found in {mutant.seeds_max} seeds"
-    assert mutant.run(found[1].seed, **mutant.fixed).problems == [], "the history also fails without the bug"
-    print(f"\n{mutant.name}: seed {found[0]} of {mutant.seeds_max}: {found[1].problems[0]}")
+    assert found is not None
+    assert mutant.run(found.seed, **mutant.fixed).problems == []
+    print(f"\n{mutant.name}: seed {found.seed}: {found.problems[0]}")

@@ -6,6 +6,7 @@ import pytest
 
 from gateway.registry.service import RegistryService
 from tests.simulation.components import schedules
+from tests.simulation.search import search_for_problem
 from tests.support.tiers import sampled
 
 
@@ -31,17 +32,15 @@ BUGS = {
         "served as linearizable",
     ),
 }
-pytestmark = [
-    pytest.mark.parametrize("schedule", BUGS),
-    pytest.mark.parametrize("seed", sampled([2, 0, 1, 3], quick_count=1)),
-]
+pytestmark = pytest.mark.parametrize("schedule", BUGS)
 
 
+@pytest.mark.parametrize("seed", sampled([2, 0, 1, 3], quick_count=1))
 def test_a_schedule_is_clean(schedule, seed):
     assert schedule.simulate(seed).problems == []
 
 
-def test_a_schedule_finds_its_planted_bug(schedule, seed):
+def test_a_schedule_finds_its_planted_bug(schedule):
     target, bug, expected = BUGS[schedule]
     with patch(target, bug):
-        assert expected in " ".join(schedule.simulate(seed).problems)
+        assert search_for_problem(schedule.simulate, expected)

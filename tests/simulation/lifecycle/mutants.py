@@ -42,7 +42,6 @@ MINIMAL_PLAN = {
     "has_faults_during_restore": False,
     "advances_when_idle": False,
 }
-SEEDS_MAX = 12
 
 
 def restore_ignores_deletions() -> BugPatch:
@@ -134,7 +133,7 @@ def new_attributes_come_from_other_rows() -> BugPatch:
 
 def _mutant(plant: Callable[[], BugPatch], rule: str, *operations: str, **fixed: object) -> Mutant:
     plan = {**MINIMAL_PLAN, "operations": operations, **fixed}
-    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, plan, simulate_lifecycle, rule)
+    return Mutant(plant.__name__.replace("_", " "), plant, plan, simulate_lifecycle, rule)
 
 
 LIFECYCLE_MUTANTS = (

@@ -4,7 +4,6 @@ import json
 import os
 import subprocess
 import sys
-from collections import Counter
 from types import SimpleNamespace
 
 import pytest
@@ -13,30 +12,27 @@ from tests.simulation import campaign
 from tests.simulation.ledger import ROOT
 from tests.simulation.lifecycle.mutants import MINIMAL_PLAN
 from tests.simulation.lifecycle.story import simulate_lifecycle
+from tests.simulation.search import search_for_events
 
 pytestmark = pytest.mark.timeout(240)
 
 BUSY = MINIMAL_PLAN | {"operations": ("backup", "erase", "delete_records", "change_schema", "compact")}
-# The seed, its plan, and what must have happened in it.
+# The plan of a history, and what must have happened in it.
 HISTORIES = {
     "restore": (
-        1,
         BUSY | {"faults": {"kill": 1.0}},
         ["incremental backups", "erasures", "DeleteRecords", "tombstones removed", "restores compared in full"],
     ),
     "outage": (
-        2,
         MINIMAL_PLAN | {"operations": (), "outage": "kill", "late_policy": "reject", "has_transactions": True},
         ["records buffered during an outage", "watermarks that passed an aborting producer"],
     ),
     "idle": (
-        6,
         MINIMAL_PLAN | {"operations": ("backup",), "outage": "pause", "advances_when_idle": True, "seconds": 0.5},
         ["watermarks that advanced while idle", "records buffered during an outage", "restores compared in full"],
     ),
-    "move": (3, MINIMAL_PLAN | {"operations": ("erase", "move"), "nodes": 2}, ["shard moves", "erasures"]),
+    "move": (MINIMAL_PLAN | {"operations": ("erase", "move"), "nodes": 2}, ["shard moves", "erasures"]),
     "replacement": (
-        4,
         MINIMAL_PLAN | {"operations": (), "nodes": 4, "replication_factor": 3, "replaces_node": True, "seconds": 0.5},
         ["erasures while a node was replaced"],
     ),
@@ -45,11 +41,8 @@ HISTORIES = {
 
 @pytest.mark.parametrize("name", HISTORIES)
 def test_a_history_is_clean_and_its_operations_take_effect(name):
-    seed, plan, expected = HISTORIES[name]
-    outcome = simulate_lifecycle(seed, **plan)
-    assert outcome.problems == []
-    happened = outcome.counts + Counter(outcome.metrics)
-    assert [operation for operation in expected if not happened[operation]] == []
+    plan, expected = HISTORIES[name]
+    search_for_events(simulate_lifecycle, expected, **plan)
 
 
 @pytest.mark.evidence

@@ -18,7 +18,6 @@ from ..mutants import BugPatch, Mutant
 from .schedules import BackupDuringSteps, ErasureDuringStep, LongRevocation
 from .story import MaterializedScenario
 
-SEEDS_MAX = 5
 QUIET = {
     "nodes": 1,
     "operations": (),
@@ -117,7 +116,7 @@ def _mutant(
     plant: Callable[[], BugPatch], rule: str, view: str, scenario: type = MaterializedScenario, **fixed: object
 ) -> Mutant:
     plan = QUIET | {"views": (view,)} | fixed
-    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, plan, scenario.simulate, rule)
+    return Mutant(plant.__name__.replace("_", " "), plant, plan, scenario.simulate, rule)
 
 
 MATERIALIZED_MUTANTS = (

@@ -21,7 +21,6 @@ from .network import Partitioner
 QUERY_PAUSE_S = 0.5
 # An erasure may have to wait for the repair, which therefore begins after this time at the latest.
 PATIENCE_S = 8.0
-HASTY_SHARE = 0.25
 INTERVALS = {
     # Final results wait this long after a slow clock is corrected across a restart. No clock is wrong for longer.
     "sharding.runtime.clock_guard": {"DOUBT_MS_MAX": 20_000},
@@ -38,6 +37,8 @@ def patch_intervals(intervals: dict[str, dict[str, float]]) -> ExitStack:
 
 class MistakeScenario(ScaleOutScenario):
     """A subclass implements `_make_mistake`, which includes the repair. It runs in the operator's loop."""
+
+    HASTY_SHARE = 0.25
 
     @contextmanager
     def patches(self) -> Iterator[None]:
@@ -77,7 +78,7 @@ class MistakeScenario(ScaleOutScenario):
         def have_ended() -> bool:
             return all(task.done() and task.result() is None for task in tasks)
 
-        is_hasty = self._random.random() < HASTY_SHARE
+        is_hasty = self._random.random() < self.HASTY_SHARE
         await self.world.wait_until(have_ended, self._random.uniform(0, 2) if is_hasty else PATIENCE_S)
         self.world.counts["erasures that ended before the repair"] += sum(task.done() for task in tasks)
         self._partitioner.strike()

@@ -13,9 +13,8 @@ from ..mutants import BugPatch, Mutant
 from .clock import SMALL_ERROR_MS, YEAR_MS, WrongClock
 from .disk import ReturningDisk
 from .objects import ReturningObjects
-from .restores import CloudRestore, EdgeRestore
+from .restores import CloudRestore, EdgeRestore, RestoreThroughLaggingNode
 
-SEEDS_MAX = 20
 ONE_NODE = {"nodes": 1, "replication_factor": 1, "partitions": 1}
 
 
@@ -37,6 +36,10 @@ def returning_object_is_not_rewritten() -> BugPatch:
 
 def returning_split_is_served_unfiltered() -> BugPatch:
     return patch.object(TopicHistory, "follow_ledger", lambda *_: None)
+
+
+def restore_trusts_a_lagging_node() -> BugPatch:
+    return patch("sharding.backups.service.BackupService.catch_up", AsyncMock())
 
 
 def resume_repeats_records() -> BugPatch:
@@ -74,7 +77,7 @@ def watermark_ahead_is_not_reported() -> BugPatch:
 
 
 def _mutant(plant: Callable[[], BugPatch], rule: str, scenario: type, **fixed: object) -> Mutant:
-    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, fixed, scenario.simulate, rule)
+    return Mutant(plant.__name__.replace("_", " "), plant, fixed, scenario.simulate, rule)
 
 
 MISTAKE_MUTANTS = (
@@ -89,6 +92,7 @@ MISTAKE_MUTANTS = (
     ),
     _mutant(returning_object_is_not_rewritten, "erased key stays in the bucket", ReturningObjects, **ONE_NODE),
     _mutant(returning_split_is_served_unfiltered, "wrong result", ReturningObjects, cache_bytes=0, **ONE_NODE),
+    _mutant(restore_trusts_a_lagging_node, "already exist", RestoreThroughLaggingNode),
     _mutant(resume_repeats_records, "duplicate record", CloudRestore),
     _mutant(backlog_ignores_erasures, "erased record is back", CloudRestore, erases_in_cloud=True),
     _mutant(resume_drops_reused_offsets, "lost record", EdgeRestore),

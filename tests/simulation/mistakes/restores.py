@@ -13,16 +13,18 @@ from timesplit.commands import backup, restore
 
 from ..http_listener import listen_for_http
 from ..lifecycle.admin import Admin
+from ..process import NodeProcess
 from ..run import Outcome, run_scenario
 from ..sync.calls import call, get_true_ms
 from ..sync.checkers import CLOCK_MARGIN_MS
 from ..sync.devices import Device
-from ..sync.plan import EDGE_TOPIC, EdgePlan, Plan
+from ..sync.plan import CLOUD_TOPIC, EDGE_TOPIC, EdgePlan, Plan
 from ..sync.story import SyncScenario
 from .network import Partitioner, draw_partitions
 
 MISTAKE_S = 90.0
 PAUSE_S = (0.2, 1.0)
+LAG_S = 0.3
 
 
 class RestoreScenario(SyncScenario):
@@ -87,6 +89,11 @@ class RestoreScenario(SyncScenario):
         self._link.offline.clear()
         await self._pause()
 
+    async def _run_command(self, process: NodeProcess, command, topic: str) -> None:
+        admin = Admin(self._admin_client, SimpleNamespace(processes=[process], on_retired=[]))
+        code, report = await admin.run_command(command, str(Path(self._outside.name, "saved")), topic)
+        assert code == 0, f"the {command.name} ended with exit code {code}: {report}"
+
     async def _pause(self) -> None:
         await asyncio.sleep(self._random.uniform(*PAUSE_S))
 
@@ -118,6 +125,8 @@ class RestoreScenario(SyncScenario):
 class CloudRestore(RestoreScenario):
     """Some operators first create the topic again, and remember the backup when the edges have delivered to it."""
 
+    RECREATION_SHARE = 0.4
+
     @staticmethod
     def _draw_edge(random: Random) -> EdgePlan:
         return EdgePlan(
@@ -132,7 +141,7 @@ class CloudRestore(RestoreScenario):
 
     async def _delete_and_restore(self) -> None:
         self._model.may_diverge = True
-        if self._random.random() < 0.4:
+        if self._random.random() < self.RECREATION_SHARE:
             await self._cloud.delete_topic()
             await self._cloud.create_topic()
             await self._pause()
@@ -140,6 +149,26 @@ class CloudRestore(RestoreScenario):
             self.world.counts["topics recreated before their restore"] += 1
         await self._cloud.delete_and_restore()
         await self._cloud.look_up_topic()
+
+
+class RestoreThroughLaggingNode(CloudRestore):
+    """The restore begins on a node that has not learned of the deletion yet."""
+
+    @classmethod
+    def draw_plan(cls, _seed: int, **fixed: object) -> Plan:
+        return Plan(**fixed)
+
+    async def _delete_and_restore(self) -> None:
+        self._model.may_diverge = self._model.is_restored = True
+        cluster = self.cluster
+        lagging, _, leader = sorted(cluster.processes, key=cluster.leads_catalog)
+        cluster.network.cut(leader.node_id, lagging.node_id)
+        await call(leader, lambda node: node.topic_admin.delete_topic(CLOUD_TOPIC), MISTAKE_S)
+        is_lagging = lagging.live_node.catalog.find_topic(CLOUD_TOPIC) is not None
+        self.world.after(LAG_S, cluster.network.heal)
+        await self._run_command(lagging, restore.command, CLOUD_TOPIC)
+        await self._cloud.look_up_topic()
+        self.world.counts["restores through a lagging node"] += is_lagging
 
 
 class EdgeRestore(RestoreScenario):
@@ -159,21 +188,16 @@ class EdgeRestore(RestoreScenario):
 
         device.on_started = listen
 
-    async def _run_at_edge(self, command) -> None:
-        admin = Admin(self._admin_client, SimpleNamespace(processes=self._fleet.processes[:1], on_retired=[]))
-        code, report = await admin.run_command(command, str(Path(self._outside.name, "saved")), EDGE_TOPIC)
-        assert code == 0, f"the {command.name} ended with exit code {code}: {report}"
-
     async def _back_up(self) -> None:
         self._saved = self._fleet.processes[0].timeline.copy()
-        await self._run_at_edge(backup.command)
+        await self._run_command(self._fleet.processes[0], backup.command, EDGE_TOPIC)
 
     async def _delete_and_restore(self) -> None:
         device, timeline = self._fleet.processes[0], self._saved
         self._sensors.silent.add(timeline.source)
         await call(device, lambda node: node.sync.remove(EDGE_TOPIC, discards_unsent=True), MISTAKE_S)
         await call(device, lambda node: node.topic_admin.delete_topic(EDGE_TOPIC), MISTAKE_S)
-        await self._run_at_edge(restore.command)
+        await self._run_command(device, restore.command, EDGE_TOPIC)
         # The backup may also have the records that were written while it ran.
         node = device.live_node
         ends = [

@@ -23,8 +23,6 @@ from .schedules import ErasureWhileExportFails, FailoverAfterDisabling, FrozenUp
 from .story import RemoteScenario
 from .tables import parse_run_keys
 
-SEEDS_MAX = 12
-
 
 def eviction_precedes_verification() -> BugPatch:
     async def read_nothing(_storage, _stored):
@@ -112,7 +110,7 @@ def deletion_waits_for_the_table() -> BugPatch:
 
 def _mutant(plant: Callable[[], BugPatch], rule: str, **fixed: object) -> Mutant:
     name = plant.__name__.replace("_", " ")
-    return Mutant(name, plant, SEEDS_MAX, MINIMAL_PLAN | fixed, RemoteScenario.simulate, rule)
+    return Mutant(name, plant, MINIMAL_PLAN | fixed, RemoteScenario.simulate, rule)
 
 
 REMOTE_MUTANTS = (

@@ -21,8 +21,6 @@ from ..mutants import BugPatch, Mutant, make_directed
 from .schedules import MINIMAL_PLAN, ErasureOfDistantRun, RetiredOnlyReplica, SurvivorWithoutLastTick
 from .story import simulate_scale_out
 
-SEEDS_MAX = 12
-
 
 def combine(*patches: BugPatch) -> BugPatch:
     stack = ExitStack()
@@ -95,7 +93,7 @@ def moves_need_not_improve_anything() -> BugPatch:
 
 
 def _mutant(plant: Callable[[], BugPatch], rule: str, **fixed: object) -> Mutant:
-    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, MINIMAL_PLAN | fixed, simulate_scale_out, rule)
+    return Mutant(plant.__name__.replace("_", " "), plant, MINIMAL_PLAN | fixed, simulate_scale_out, rule)
 
 
 SCALE_OUT_MUTANTS = (

@@ -9,6 +9,7 @@ import pytest
 from tests.simulation.ledger import ROOT
 from tests.simulation.scale_out.schedules import MINIMAL_PLAN, RetiredOnlyReplica, SurvivorWithoutLastTick
 from tests.simulation.scale_out.story import simulate_scale_out
+from tests.simulation.search import search_for_events
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -16,10 +17,8 @@ SHORT_PLAN = MINIMAL_PLAN | {"nodes": 4, "changes": ("join",), "seconds": 1.5, "
 
 
 def test_every_node_answers_while_one_joins():
-    outcome = simulate_scale_out(0, **SHORT_PLAN)
-    assert outcome.problems == []
-    assert outcome.counts["joins"] == 1
-    assert outcome.counts["linearizable queries on a node with some or no shards"] > 0
+    expected = ["joins", "linearizable queries on a node with some or no shards"]
+    search_for_events(simulate_scale_out, expected, **SHORT_PLAN)
 
 
 @pytest.mark.evidence

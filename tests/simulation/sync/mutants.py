@@ -25,7 +25,6 @@ from . import schedules
 from .plan import SHORT_HOLD_MS, WEEK_MS, EdgePlan, Plan
 from .story import simulate_sync
 
-SEEDS_MAX = 5
 SECOND_ENTRY_S = 0.005
 
 
@@ -171,7 +170,7 @@ def backup_derives_positions_from_headers() -> Iterator[None]:
 
 
 def _mutant(plant: Callable[[], BugPatch], rule: str, plan: Plan) -> Mutant:
-    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, plan.to_fields(), simulate_sync, rule)
+    return Mutant(plant.__name__.replace("_", " "), plant, plan.to_fields(), simulate_sync, rule)
 
 
 TWO_EDGES = (EdgePlan(), EdgePlan())

@@ -3,22 +3,19 @@
 import os
 import subprocess
 import sys
-from collections import Counter
 
 import pytest
 
 from tests.simulation.ledger import ROOT
-from tests.simulation.mutants import search_for_bug
-from tests.simulation.sync.mutants import SYNC_MUTANTS
+from tests.simulation.search import search_for_events
 from tests.simulation.sync.plan import SHORT_HOLD_MS, EdgePlan, Plan
 from tests.simulation.sync.story import simulate_sync
 
 pytestmark = pytest.mark.timeout(240)
 
-# The seed, its plan, and what must have happened in it.
+# The plan of a history, and what must have happened in it.
 HISTORIES = {
     "faults": (
-        0,
         Plan(
             edges=(EdgePlan(partitions=2, cleanup="retention"), EdgePlan(has_transactions=True)),
             partitions=2,
@@ -29,18 +26,15 @@ HISTORIES = {
         ["power cut", "power cuts of the cloud in a delivery", "responses lost", "records within the hold"],
     ),
     "copies": (
-        0,
         Plan(edges=(EdgePlan(copy="clone"), EdgePlan(copy="image"))),
         ["devices cloned", "images restored", "channels diverged"],
     ),
     "metered": (
-        0,
         Plan(edges=(EdgePlan(partitions=3, is_metered=True),), link_unreliability=0.15, restores_cloud=True),
         ["combined heartbeats", "records within the hold", "restores of the cloud"],
     ),
-    "restore": (0, Plan(restores_cloud=True), ["restores of the cloud"]),
+    "restore": (Plan(restores_cloud=True), ["restores of the cloud"]),
     "dead source": (
-        0,
         Plan(
             edges=(EdgePlan(odd_records=("future", "large")), EdgePlan(has_filter=True, odd_records=("large",))),
             hold_ms=SHORT_HOLD_MS,
@@ -53,11 +47,8 @@ HISTORIES = {
 
 @pytest.mark.parametrize("name", HISTORIES)
 def test_a_history_is_clean_and_its_operations_take_effect(name):
-    seed, plan, expected = HISTORIES[name]
-    outcome = simulate_sync(seed, **plan.to_fields())
-    assert outcome.problems == []
-    happened = outcome.counts + Counter(outcome.metrics)
-    assert [operation for operation in expected if not happened[operation]] == []
+    plan, expected = HISTORIES[name]
+    search_for_events(simulate_sync, expected, **plan.to_fields())
 
 
 @pytest.mark.evidence
@@ -65,14 +56,6 @@ def test_a_history_is_clean_and_its_operations_take_effect(name):
 def test_a_random_history_is_clean(seed):
     """Replay with `make simulate SYNC=1 SEED=…`."""
     assert simulate_sync(seed).problems == []
-
-
-@pytest.mark.evidence
-@pytest.mark.parametrize("mutant", SYNC_MUTANTS, ids=lambda mutant: mutant.name)
-def test_a_planted_bug_is_found_in_a_history_that_is_clean_without_it(mutant):
-    found = search_for_bug(mutant)
-    assert found is not None, f"not found in {mutant.seeds_max} seeds"
-    assert mutant.run(found[1].seed, **mutant.fixed).problems == []
 
 
 @pytest.mark.evidence
