@@ -33,6 +33,10 @@ class Engine(Timeline, Protocol):
         """Run the simulation until the operator's task is done."""
         ...
 
+    def stop(self) -> None:
+        """End `run` early."""
+        ...
+
 
 class SeededEngine:
     name = "seeded"
@@ -44,6 +48,7 @@ class SeededEngine:
         self.draw = self._random.random
         self._heap: list[tuple[float, float, int, Callable[[], object] | ProcessLoop]] = []
         self._count = 0
+        self._is_stopped = False
 
     def after(self, delay_s: float, callback: Callable[[], object]) -> None:
         self._count += 1
@@ -59,7 +64,7 @@ class SeededEngine:
     def run(self, operator: ProcessLoop, task: "Task[None]") -> None:
         del operator
         heap = self._heap
-        while not task.done():
+        while not (task.done() or self._is_stopped):
             if not heap:
                 raise SimulationStuckError(f"no event is scheduled after {self.now:.3f} s")
             when, _, _, due = heappop(heap)
@@ -76,6 +81,9 @@ class SeededEngine:
                     continue
                 due.run_iteration()
                 self.wake(due, due.free_at_s if due.has_work else due.next_timer_s)
+
+    def stop(self) -> None:
+        self._is_stopped = True
 
 
 class TrioEngine:
@@ -118,6 +126,9 @@ class TrioEngine:
         trio._core._run._r.seed(self._seed)
         self._start_s = self._clock.current_time()
         trio.run(self._run, operator, task, clock=self._clock)
+
+    def stop(self) -> None:
+        self._finished.set()
 
     async def _run(self, operator: ProcessLoop, task: "Task[None]") -> None:
         # Trio would close the async generators of killed processes, outside their loops. It restores the hooks itself.

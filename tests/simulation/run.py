@@ -154,9 +154,10 @@ def _run_scenario(
         task = operator.start(scenario.run())
         try:
             world.engine.run(operator, task)
-            error = task.exception()
+            is_cut_short = not task.done()
+            error = None if is_cut_short else task.exception()
         except SimulationStuckError as stuck:
-            error = stuck
+            is_cut_short, error = False, stuck
         if error is not None:
             world.report_problem(f"the scenario failed: {''.join(traceback.format_exception(error))}")
         for loop in world.loops:
@@ -169,8 +170,8 @@ def _run_scenario(
             process.dispose()
         for loop in world.loops:
             loop.dispose()
-        world.problems += scenario.check()
-        metrics = scenario.metrics()
+        world.problems += [] if is_cut_short else scenario.check()
+        metrics = {} if is_cut_short else scenario.metrics()
     event_count = world.engine.event_count
     problems, counts = world.problems[:PROBLEMS_MAX], world.counts
     cpu_s = time.process_time() - started

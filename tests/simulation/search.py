@@ -6,9 +6,11 @@ It fixes the plan or uses a schedule, so that most seeds will do, and searches f
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from unittest.mock import patch
 from zlib import crc32
 
 from .run import Outcome
+from .world import World
 
 # A search ends at its first finding, so a high bound costs nothing. An event that occurs in a fifth of all histories is
 # missed once in 7,500 searches. A rarer one needs a schedule.
@@ -36,7 +38,8 @@ def search_for_events(
 def search_for_problem(simulate: Callable[[int], Outcome], rule: str) -> Outcome | None:
     """Return the first history in which a planted bug causes a problem that contains `rule`, which is listed first."""
     for seed in range(SEEDS_MAX):
-        outcome = simulate(seed)
+        with patch.object(World, "wanted_problem", rule):
+            outcome = simulate(seed)
         if any(rule in problem for problem in outcome.problems):
             # A patch with an outdated signature would fail every history and prove nothing.
             assert not any("TypeError: " in one for one in outcome.problems), f"outdated patch: {outcome.problems}"

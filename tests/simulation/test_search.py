@@ -1,10 +1,13 @@
 """A search skips histories that lack what it wants, and never one that has failed."""
 
+import asyncio
 from collections import Counter
 
 import pytest
 
-from tests.simulation.run import Outcome
+from tests.simulation.engines import ENGINES
+from tests.simulation.options import draw_options
+from tests.simulation.run import Outcome, Scenario, run_scenario
 from tests.simulation.search import search_for_events, search_for_problem
 
 
@@ -33,3 +36,15 @@ def test_only_the_expected_problem_counts_as_finding_a_bug():
 
     assert search_for_problem(simulate, "lost").seed == 2
     assert search_for_problem(simulate, "duplicate") is None
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_history_ends_at_the_problem_that_is_searched_for(engine):
+    class ThreeProblems(Scenario):
+        async def run(self):
+            for problem in "no leader", "lost record", "duplicate":
+                self.world.report_problem(problem)
+                await asyncio.sleep(1)
+
+    found = search_for_problem(lambda seed: run_scenario(ThreeProblems, seed, engine, draw_options(seed), None), "lost")
+    assert [one.partition(": ")[2] for one in found.problems] == ["lost record", "no leader"]

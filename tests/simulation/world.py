@@ -18,6 +18,9 @@ FOLDER_NAME = re.compile(rb"simulation-\w{8}")
 class World:
     """Shared state of a history. `trace` hashes every frame, disk round, response and fault into one digest."""
 
+    # A history ends at the first problem that contains this text. A search for a planted bug sets it.
+    wanted_problem: str | None = None
+
     def __init__(self, seed: int, engine: Engine, *, echo: Callable[[str], None] | None = None) -> None:
         self.seed = seed
         self.engine = engine
@@ -71,3 +74,5 @@ class World:
         """Record an invariant violation."""
         self.problems.append(f"{self.engine.now:.3f} s: {text}")
         self.trace("PROBLEM", text)
+        if self.wanted_problem is not None and self.wanted_problem in text:
+            self.engine.stop()
