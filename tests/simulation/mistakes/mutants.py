@@ -13,7 +13,7 @@ from ..mutants import BugPatch, Mutant
 from .clock import SMALL_ERROR_MS, YEAR_MS, WrongClock
 from .disk import ReturningDisk
 from .objects import ReturningObjects
-from .restores import CloudRestore, EdgeRestore, RestoreThroughLaggingNode
+from .restores import CloudRestore, EdgeRestore, RestoreAfterRecreation, RestoreThroughLaggingNode
 
 ONE_NODE = {"nodes": 1, "replication_factor": 1, "partitions": 1}
 
@@ -27,7 +27,7 @@ class ReturningPacks(ReturningDisk):
 
 
 def returning_disk_is_not_searched() -> BugPatch:
-    return patch.object(DiskCheck, "_find_missed", AsyncMock())
+    return patch.object(DiskCheck, "_search", AsyncMock(return_value={}))
 
 
 def returning_object_is_not_rewritten() -> BugPatch:
@@ -93,7 +93,7 @@ MISTAKE_MUTANTS = (
     _mutant(returning_object_is_not_rewritten, "erased key stays in the bucket", ReturningObjects, **ONE_NODE),
     _mutant(returning_split_is_served_unfiltered, "wrong result", ReturningObjects, cache_bytes=0, **ONE_NODE),
     _mutant(restore_trusts_a_lagging_node, "already exist", RestoreThroughLaggingNode),
-    _mutant(resume_repeats_records, "duplicate record", CloudRestore),
+    _mutant(resume_repeats_records, "duplicate record", RestoreAfterRecreation, has_link_outages=False),
     _mutant(backlog_ignores_erasures, "erased record is back", CloudRestore, erases_in_cloud=True),
     _mutant(resume_drops_reused_offsets, "lost record", EdgeRestore),
     _mutant(erasure_covers_later_deliveries, "later write is erased", EdgeRestore, erases_in_cloud=True),

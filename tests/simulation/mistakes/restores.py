@@ -151,6 +151,10 @@ class CloudRestore(RestoreScenario):
         await self._cloud.look_up_topic()
 
 
+class RestoreAfterRecreation(CloudRestore):
+    RECREATION_SHARE = 1.0
+
+
 class RestoreThroughLaggingNode(CloudRestore):
     """The restore begins on a node that has not learned of the deletion yet."""
 

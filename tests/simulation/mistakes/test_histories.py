@@ -6,7 +6,11 @@ from tests.simulation.mistakes.clock import SMALL_ERROR_MS, YEAR_MS, WrongClock
 from tests.simulation.mistakes.disk import ReturningDisk
 from tests.simulation.mistakes.mutants import ONE_NODE
 from tests.simulation.mistakes.objects import ReturningObjects
-from tests.simulation.mistakes.restores import CloudRestore, EdgeRestore, RestoreThroughLaggingNode
+from tests.simulation.mistakes.restores import (
+    EdgeRestore,
+    RestoreAfterRecreation,
+    RestoreThroughLaggingNode,
+)
 from tests.simulation.mistakes.story import MISTAKES, simulate_mistake
 from tests.simulation.search import search_for_events
 
@@ -19,10 +23,6 @@ class LateDisk(ReturningDisk):
 
 class LateObjects(ReturningObjects):
     HASTY_SHARE = 0.0
-
-
-class RestoreAfterRecreation(CloudRestore):
-    RECREATION_SHARE = 1.0
 
 
 ERASED = ["network partitions", "erasures that ended before the repair"]

@@ -48,13 +48,13 @@ class Schedule(SyncScenario):
     async def _write(self, edge: Device, odd: str | None = None) -> None:
         await call(edge, lambda node: self._sensors.write(edge, node, record_count=1, odd=odd))
 
-    async def _await_delivery(self, edge: Device) -> None:
-        """Return when the edge has sent records, and they have not arrived yet."""
+    async def _await_delivery(self, edge: Device, is_wanted: Callable = lambda one: one.records) -> None:
+        """Return when the edge has sent a delivery, by default one with records, and it has not arrived yet."""
         is_sent, observe = asyncio.Event(), self._link._observe
 
         def notify(device, delivery) -> None:
             observe(device, delivery)
-            if device is edge and delivery.records:
+            if device is edge and is_wanted(delivery):
                 is_sent.set()
 
         with patch.object(self._link, "_observe", notify):
@@ -148,7 +148,8 @@ class OutageBeforeBackdatedRecord(Schedule):
             await self._write(edge, odd)
         await asyncio.sleep(SETTLE_S / 2)
         self._link.offline.clear()
-        await self._await_delivery(edge)
+        # A further delivery would look like an import, which holds the watermark by itself.
+        await self._await_delivery(edge, lambda one: one.watermark_ms <= 0)
         self._link.offline.add(edge.timeline.source)
         await asyncio.sleep(2 * SETTLE_S)
 
