@@ -13,6 +13,7 @@ import sys
 from asyncio import Task
 from collections.abc import Callable
 from heapq import heappop, heappush
+from math import inf
 from typing import Protocol
 
 import trio
@@ -55,7 +56,8 @@ class SeededEngine:
         heappush(self._heap, (self.now + delay_s, self.draw(), self._count, callback))
 
     def wake(self, loop: ProcessLoop, at_s: float) -> None:
-        at_s = max(at_s, self.now)
+        if at_s < self.now:
+            at_s = self.now
         if at_s < loop.wakes_at_s:
             loop.wakes_at_s = at_s
             self._count += 1
@@ -68,12 +70,13 @@ class SeededEngine:
             if not heap:
                 raise SimulationStuckError(f"no event is scheduled after {self.now:.3f} s")
             when, _, _, due = heappop(heap)
-            self.now = max(self.now, when)
+            if when > self.now:
+                self.now = when
             self.event_count += 1
             if not isinstance(due, ProcessLoop):
                 due()
             elif when >= due.wakes_at_s:  # Otherwise an earlier iteration has handled this wakeup.
-                due.wakes_at_s = float("inf")
+                due.wakes_at_s = inf
                 if due.is_dead or due.is_paused:
                     continue
                 if due.free_at_s > self.now:
@@ -154,7 +157,7 @@ class TrioEngine:
             self.event_count += 1
             self._wakeups[loop] = trio.Event()
             if not loop.is_paused:
-                loop.wakes_at_s = float("-inf")
+                loop.wakes_at_s = -inf
                 loop.run_iteration()
             if loop.has_work:
                 await trio.lowlevel.checkpoint()

@@ -20,6 +20,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
 from heapq import heappop, heappush
+from math import inf
 from typing import Any, Protocol, TypeVar
 
 import sniffio
@@ -67,7 +68,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         self.is_dead = False
         self.is_paused = False
         self.free_at_s = 0.0
-        self.wakes_at_s = float("inf")
+        self.wakes_at_s = inf
         self.is_iterating = False
         self.unhandled_errors: list[dict[str, Any]] = []
         self.iteration_count = 0
@@ -98,7 +99,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         timers = self._timers
         while timers and timers[0][3]._cancelled:
             heappop(timers)
-        return timers[0][0] if timers and not self.is_dead and not self.is_paused else float("inf")
+        return timers[0][0] if timers and not self.is_dead and not self.is_paused else inf
 
     def run_iteration(self) -> None:
         """Run the timers that are due and the callbacks that are ready now."""

@@ -25,7 +25,7 @@ HISTORIES = [
     for engine in sorted(ENGINES)
 ]
 PRINT_DIGESTS = (
-    "import sys; from tests.simulation.run import simulate; "
+    "import gc, sys; gc.disable(); from tests.simulation.run import simulate; "
     "print(*(simulate(3, sys.argv[1], seconds=1.5, has_streams=True).digest for _ in range(int(sys.argv[2]))))"
 )
 

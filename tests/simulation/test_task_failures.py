@@ -5,7 +5,6 @@ import pytest
 from raft.tasks import start_service, start_task
 from sharding.cluster.replicas.membership import Membership
 from tests.simulation.run import simulate
-from tests.simulation.world import World
 
 
 async def fail():
@@ -28,5 +27,5 @@ def test_an_exception_in_a_supervised_task_is_a_problem_of_the_history(monkeypat
             started.append(start())
 
     monkeypatch.setattr(Membership, "start", start_both)
-    monkeypatch.setattr(World, "wanted_problem", "planted")
-    assert any("planted" in problem for problem in simulate(0, seconds=0.2, has_streams=False).problems)
+    outcome = simulate(0, seconds=0.2, nodes=3, is_changing=False, has_upgrades=False, faults={}, has_streams=False)
+    assert any("planted" in problem for problem in outcome.problems)

@@ -129,8 +129,10 @@ class ManualGroup(SimulatedGroup):
                     self.drive(self.members[number])
                 self.write(number)
             for _ in range(6):
-                for sender, to in list(self.links):
-                    if to in awake:
+                if not any(self.links.values()):
+                    break
+                for (sender, to), queued in self.links.items():
+                    if queued and to in awake:
                         self.deliver_all(sender, to)
 
     @property
