@@ -371,7 +371,8 @@ class Packer:
     def _find_new_start(self, shard: Shard, settings: PackingSettings) -> int | None:
         if (job_bytes_max := shard.disk_allowance.job_bytes_max) < settings.job_bytes_max:
             settings = replace(settings, job_bytes_max=job_bytes_max)
-        segments, releasable = shard.group.segments(), self._find_releasable_index(shard)
+        # The log always keeps its last applied entry, so packing that one would be repeated without end.
+        segments, releasable = shard.group.segments(), min(self._find_releasable_index(shard), shard.group.applied - 1)
         new_start = find_new_log_start(segments, releasable, settings)
         if new_start is None and (old := _find_old_segment(shard)) is not None:
             any_size = replace(settings, log_bytes_max=0, log_keep_bytes=0)
