@@ -42,6 +42,7 @@ from store.records.picker import PartsReader
 from store.records.tables import Headers, RecordTable
 from store.runs.predicate_pushdown import KEY
 
+from ..errors import OffsetNotAvailableError
 from ..shards.aborted_transactions import HiddenBatches
 from .index_pacing import DEFERRED_WAIT_S_MAX, PARTITION_WEIGHT_MAX, IndexPacer, weigh_records
 from .views.emission import LiveEmission
@@ -353,6 +354,8 @@ class LivePartition:
         """
         if self.erased_offsets is None:
             erasures, end = self.log.erasures, self.log.stable_offset
+            if end < min(self.indexed_offset, erasure_end_offset(erasures)):  # A snapshot has shortened the log.
+                raise OffsetNotAvailableError(f"This replica of partition {self.partition} is catching up. Retry.")
             self._erased = erasures, await self.log.find_erased_offsets(self.first_offset)
             self._searched_end = end if end < erasure_end_offset(erasures) else None
 

@@ -6,12 +6,12 @@ import random
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from unittest.mock import Mock, patch
+from unittest.mock import AsyncMock, Mock, patch
 
 import anyio
 import pytest
 
-from sharding.errors import UnknownTopicIdError
+from sharding.errors import OffsetNotAvailableError, UnknownTopicIdError
 from sharding.shards.commands.ticks import CommitTick as TickCommand
 from sharding.shards.partition_log import DecodedBatchCache, PartitionLog
 from sharding.streams import index_pacing, live_index
@@ -29,6 +29,7 @@ from store.model.ticks import LatePolicy, Tick, no_tick
 from store.query.event_executor import scan_events
 from store.query.planner import ScanPlan
 from store.records.batches import read_header, stamp
+from store.records.erasures import Erasure
 from tests.support.emissions import Event, view
 from tests.support.memory_group import MemoryDisk
 from tests.support.polling import until_true as until
@@ -400,3 +401,16 @@ def test_a_busy_topic_defers_briefly_and_only_without_readers() -> None:
     assert pacer.defer(1, 1, 20, is_watched=False) == index_pacing.BUSY_DEFERRAL_S_MAX
     pacer.remove(0)
     assert pacer.defer(1, 2, 20, is_watched=False) == index_pacing.DEFERRAL_S_MAX
+
+
+async def test_the_search_for_erased_events_fails_while_the_log_is_shorter_than_the_index():
+    """No search could be complete, so a query would repeat it without ever yielding to the event loop."""
+    log = Mock(
+        stable_offset=27, erasures=(Erasure.of(b"k", bytes(16), 31),), find_erased_offsets=AsyncMock(return_value=[30])
+    )
+    partition = LivePartition(log, 0, None, start_offset=35, sealed=no_tick(1))
+    with pytest.raises(OffsetNotAvailableError):
+        await partition.find_erased()
+    log.stable_offset = 31
+    await partition.find_erased()
+    assert partition.erased_offsets == [30]
