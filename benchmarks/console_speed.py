@@ -12,6 +12,7 @@ programs disturb it less. The first load after a node start, for which the node 
 """
 
 import argparse
+import shutil
 import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -25,7 +26,7 @@ from benchmarks.runner.meters import own_cpu_s
 from benchmarks.runner.nodes import start_node
 from benchmarks.runner.options import option
 from benchmarks.workloads.synthetic_trades import Trades
-from tests.browser.conftest import FLAGS
+from tests.browser.conftest import CHROMIUM, FLAGS
 from tests.support.server_process import NodeProcess
 
 SCROLLED_ROWS = 100_000
@@ -181,6 +182,6 @@ def run(args: argparse.Namespace) -> None:
         with (
             start_node(data) as node,
             sync_playwright() as playwright,
-            playwright.chromium.launch(executable_path="/usr/bin/chromium", args=list(FLAGS)) as browser,
+            playwright.chromium.launch(executable_path=shutil.which(CHROMIUM), args=list(FLAGS)) as browser,
         ):
             measure(browser, node, args.rounds)

@@ -41,7 +41,18 @@ SYSTEM_PATHS = [
         "timesplit/workers/test_supervisor.py",
     )
 ]
-SYSTEM_PROGRAMS = ("chromium", "curl", "ip", "java", "kcat", "mvn", "nft", "promtool", "sudo", "systemd-analyze")
+SYSTEM_PROGRAMS = (
+    "chromium-headless-shell",
+    "curl",
+    "ip",
+    "java",
+    "kcat",
+    "mvn",
+    "nft",
+    "promtool",
+    "sudo",
+    "systemd-analyze",
+)
 
 
 def pytest_addoption(parser):

@@ -17,6 +17,8 @@ from tests.support.server_process import NodeProcess
 from .guard import PageGuard
 from .sample_node import filled_node
 
+# The same engine as the full browser, without the processes of its user interface.
+CHROMIUM = "chromium-headless-shell"
 FLAGS = (
     "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync",
@@ -61,9 +63,9 @@ def log_in(page: Page, user: str, password: str) -> None:
 
 @pytest.fixture(scope="package")
 def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrowserContext]:
-    chromium = shutil.which("chromium")
+    chromium = shutil.which(CHROMIUM)
     if chromium is None:
-        pytest.skip("no chromium on PATH")
+        pytest.skip(f"no {CHROMIUM} on PATH")
     with sync_playwright() as playwright:
         context = playwright.chromium.launch_persistent_context(
             str(tmp_path_factory.mktemp("profile")),

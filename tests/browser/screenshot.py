@@ -16,7 +16,7 @@ from tests.support.markdown import DOCS, find_code_blocks
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 
-from .conftest import FLAGS
+from .conftest import CHROMIUM, FLAGS
 
 TARGET = DOCS / "images" / "console.png"
 SIZE_BYTES_MAX = 200_000
@@ -40,7 +40,7 @@ def load_tutorial_data(node: NodeProcess) -> None:
 
 def capture_console(node: NodeProcess) -> bytes:
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=list(FLAGS))
+        browser = playwright.chromium.launch(executable_path=shutil.which(CHROMIUM), args=list(FLAGS))
         page = browser.new_page(viewport={"width": 1440, "height": 700}, device_scale_factor=1.25)
         page.goto(f"http://{node.http}/")
         page.wait_for_selector("#tracks button.series:has-text('dairy')")

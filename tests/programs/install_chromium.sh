@@ -2,4 +2,4 @@
 # Chromium, for the tests of the console.
 set -euo pipefail
 cd "$(dirname "$0")"
-command -v chromium >/dev/null || ../install_packages.sh chromium
+command -v chromium-headless-shell >/dev/null || ../install_packages.sh chromium-headless-shell
