@@ -31,6 +31,8 @@ from tests.support.server_process import NodeProcess
 
 ROOT = Path(__file__).parent.parent
 LAYERS = ("gateway", "cep", "sharding", "raft", "store", "oscompat")
+# Parsing every module would take seconds.
+MAY_USE_A_BARE_NAME = re.compile(rf"""(?:from |import |["']\.*)(?:{"|".join(LAYERS)})\b""")
 HOUR_MS = 3_600_000
 T0 = 472_000 * HOUR_MS
 KERNEL = "timesplit/store/_kernel.abi3.so"
@@ -161,7 +163,7 @@ def test_no_installed_module_uses_a_bare_name(built: BuildArtifacts) -> None:
     modules = {path.removesuffix("/__init__.py").removesuffix(".py").replace("/", ".") for path in built.paths}
     modules = {name for name in modules if name.startswith(tuple(f"{layer}." for layer in LAYERS))}
     for name, text in built.contents(built.wheel).items():
-        if name.endswith(".py"):
+        if name.endswith(".py") and MAY_USE_A_BARE_NAME.search(text.decode()):
             for node in ast.walk(ast.parse(text)):
                 assert not uses_a_bare_name(node, modules), f"{name}:{node.lineno}: see decision 0015"
 

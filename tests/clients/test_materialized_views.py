@@ -107,7 +107,7 @@ async def test_python_has_the_same_results_and_errors_embedded_and_connected(nod
 
 def test_a_client_of_the_last_release_reads_it_with_its_warning(node, tmp_path):
     program = f"import timesplit; one = timesplit.connect({node.http!r}); one.topics(); print(len(one.sql('FROM v')))"
-    environment = {**os.environ, "PYTHONPATH": str(export_last_release(tmp_path)), "TIMESPLIT_PURE": "1"}
+    environment = {**os.environ, "PYTHONPATH": str(export_last_release()), "TIMESPLIT_PURE": "1"}
     done = subprocess.run(
         [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
     )

@@ -171,7 +171,7 @@ def check_merge(comparison, topic):
 def test_every_engine_reads_every_column_correctly(tmp_path, seaweed_bucket):
     settings = {"TIMESPLIT_ICEBERG_UPDATE_MS": "3000", "TIMESPLIT_SUPER_USERS": "User:admin"}
     node = NodeProcess(tmp_path / "data", environment=seaweed_bucket.node_environment() | settings)
-    use_source(node, export_last_release(tmp_path / "released", FORMAT_7_RELEASE))
+    use_source(node, export_last_release(FORMAT_7_RELEASE))
     with ExitStack() as stack:
         stack.callback(node.start().stop)
         client = stack.enter_context(httpx.Client(base_url=f"http://{node.http}/api/v1", timeout=120))

@@ -308,7 +308,7 @@ def _digest(consumer: Consumer, topic: str, partition: int, count: int | None = 
     rows: list[str] = []
 
     def has_all() -> bool:
-        for message in consumer.consume(1_000, 0.1):
+        for message in consumer.consume(1_000, 0.01):
             assert not message.error(), message.error()
             row = (message.offset(), message.timestamp(), message.key(), message.value(), message.headers())
             rows.append(repr(row))
@@ -325,7 +325,7 @@ def _digest_retained(consumer: Consumer, topic: str) -> dict[str, object]:
     rows: list[str] = []
 
     def has_all() -> bool:
-        for message in consumer.consume(1_000, 0.1):
+        for message in consumer.consume(1_000, 0.01):
             assert not message.error(), message.error()
             rows.append(repr((message.offset(), message.timestamp(), message.key(), message.value())))
         return consumer.position([TopicPartition(topic, 0)])[0].offset >= end
@@ -348,7 +348,7 @@ def _read_transactional(node: NodeProcess) -> dict[str, object]:
     rows: list[str] = []
 
     def has_all() -> bool:
-        for message in consumer.consume(1_000, 0.1):
+        for message in consumer.consume(1_000, 0.01):
             if error := message.error():
                 assert error.code() == KafkaError._PARTITION_EOF, error
                 return True

@@ -2,6 +2,7 @@
 
 import gzip
 import struct
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
@@ -80,7 +81,7 @@ def _bomb(codec: Compression) -> bytes:
     """Return a decompression bomb: at most about 1 MiB that expands to 1 GiB (200 MiB for LZ4)."""
     match codec:
         case Compression.GZIP:
-            compressor = cramjam.gzip.Compressor(9)
+            return _make_gzip_bomb()
         case Compression.ZSTD:
             compressor = cramjam.zstd.Compressor(3)
         case _:
@@ -88,6 +89,15 @@ def _bomb(codec: Compression) -> bytes:
     for _ in range(BOMB_BYTES >> 20 if codec is not Compression.LZ4 else 200):
         compressor.compress(_BLOCK)
     return bytes(compressor.finish())
+
+
+def _make_gzip_bomb() -> bytes:
+    """Repeat one compressed block, which a full flush makes independent. Compressing all of them takes seconds."""
+    compressor, count, crc = zlib.compressobj(9, wbits=31), BOMB_BYTES // len(_BLOCK), 0
+    first, block = (compressor.compress(_BLOCK) + compressor.flush(zlib.Z_FULL_FLUSH) for _ in range(2))
+    for _ in range(count):
+        crc = zlib.crc32(_BLOCK, crc)
+    return first + block * (count - 1) + compressor.flush()[:-8] + struct.pack("<II", crc, BOMB_BYTES)
 
 
 ANY_TOPIC: Mapping[str, BadBatch] = {

@@ -49,6 +49,9 @@ PRELOADED = {
         "timesplit.assembly.sql",
         "timesplit.assembly.cep_queries",
         "anyio._backends._asyncio",
+        "uvloop",
+        "raft.syncobj.core",
+        "pyarrow.parquet",
         "gateway.sql.worker",
         "gateway.history.worker",
         "pyarrow.dataset",
@@ -66,6 +69,7 @@ PRELOADED = {
         "faust.app",
         "faust.cli.worker",
         "faust.transport.drivers.aiokafka",
+        "faust.web.drivers.aiohttp",
         "pyarrow.dataset",
     ),
 }
@@ -235,6 +239,8 @@ def main() -> None:
     gc.disable()
     for name in PRELOADED[sys.argv[1]]:
         import_module(name)
+    if sys.argv[1] == "node":
+        import_module("timesplit.assembly.struct_types").prepare_decoders()
     gc.freeze()
     gc.enable()
     assert len([*Path("/proc/self/task").iterdir()]) == 1, "A preloaded module has started a thread."

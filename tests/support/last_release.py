@@ -1,5 +1,6 @@
 """The source of the last release, exported from the repository's history, so that tests can run its nodes."""
 
+import fcntl
 import io
 import subprocess
 import tarfile
@@ -13,15 +14,24 @@ LAST_FORMAT = 8
 FORMAT_7_RELEASE = "f4496ee8"
 """An earlier release, for tests of what it did differently from all later ones."""
 ROOT = Path(__file__).parents[2]
+EXPORTS = ROOT / ".make" / "releases"
 PACKAGES = ("timesplit", "gateway", "cep", "sharding", "raft", "store", "oscompat")
 
 
-def export_last_release(folder: Path, commit: str = LAST_RELEASE) -> Path:
-    """Write the release's packages into a folder. The C kernel is not built, so its nodes use the Python fallback."""
-    archive = subprocess.run(["git", "archive", commit, *PACKAGES], cwd=ROOT, capture_output=True, check=False)
-    assert archive.returncode == 0, f"this test needs commit {commit}: run `git fetch --unshallow`"
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        extract_archive(files, folder)
+def export_last_release(commit: str = LAST_RELEASE) -> Path:
+    """Return a folder with the release's packages. The C kernel is not built, so its nodes use the Python fallback.
+
+    All tests share the folder and its bytecode, so none may change it.
+    """
+    EXPORTS.mkdir(parents=True, exist_ok=True)
+    with (EXPORTS / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder := EXPORTS / commit).exists():
+            archive = subprocess.run(["git", "archive", commit, *PACKAGES], cwd=ROOT, capture_output=True, check=False)
+            assert archive.returncode == 0, f"this test needs commit {commit}: run `git fetch --unshallow`"
+            with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+                extract_archive(files, incomplete := folder.with_suffix(".incomplete"))
+            incomplete.rename(folder)
     return folder
 
 

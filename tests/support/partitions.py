@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
+from itertools import cycle
 from typing import Any
 
 from sharding.api.partitions import AppendResult, CheckedBatch, FetchResult, PartitionApi, TxnMembership
@@ -79,12 +80,13 @@ def read_records(partition: PartitionApi, offset: int | None = None) -> list[Rec
         at = found[-1].offset + 1
 
 
-async def read_view_records(partition: PartitionApi, offset: int = 0, bytes_max: int = 2000) -> list[Record]:
-    """Fetch a view from `offset` to the high watermark, `bytes_max` at a time, retrying unavailable offsets."""
+async def read_view_records(partition: PartitionApi, offset: int = 0, bytes_max: int | None = None) -> list[Record]:
+    """Fetch a view from `offset` to the high watermark, retrying unavailable offsets. By default the sizes vary."""
+    sizes = cycle((2_000, 2_000, 20_000) if bytes_max is None else (bytes_max,))
     found: list[Record] = []
     while True:
         try:
-            fetched = await partition.read(offset, bytes_max)
+            fetched = await partition.read(offset, next(sizes))
         except OffsetNotAvailableError:
             await asyncio.sleep(0.002)
             continue

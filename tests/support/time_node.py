@@ -55,7 +55,7 @@ class TimeNode:
         return self.node.partitions.get(self.node.topics.get(f"{topic.name}.{kind.value}"), index)
 
     async def read(
-        self, topic: Topic, kind: ViewKind, index: int = 0, offset: int = 0, bytes_max: int = 2000
+        self, topic: Topic, kind: ViewKind, index: int = 0, offset: int = 0, bytes_max: int | None = None
     ) -> list[Record]:
         return await read_view_records(self.view(topic, kind, index), offset, bytes_max)
 

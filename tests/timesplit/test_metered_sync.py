@@ -54,7 +54,7 @@ def test_a_metered_edge_delivers_to_a_release_of_format_7_and_warns_until_that_i
             return sync.status()[TOPIC].channels[0].warning
 
     with ProcessCluster(tmp_path, count=1) as cluster:
-        use_source(node := cluster.nodes[1], export_last_release(tmp_path / "released", FORMAT_7_RELEASE))
+        use_source(node := cluster.nodes[1], export_last_release(FORMAT_7_RELEASE))
         cluster.start()
         with ApiClient(f"http://{node.http}") as api:
             api.call("POST", "/topics", {"name": TOPIC})

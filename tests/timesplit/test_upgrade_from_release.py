@@ -87,7 +87,7 @@ class Stream:
 
 
 def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) -> None:
-    released = export_last_release(tmp_path / "released")
+    released = export_last_release()
     with ProcessCluster(tmp_path) as cluster:
         nodes = cluster.nodes
         for node in nodes.values():
@@ -140,7 +140,7 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
 
 def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
     """Node 1 has the coordinators and node 2 has none. They run different releases, and then swap them."""
-    released = export_last_release(tmp_path / "released")
+    released = export_last_release()
     (tools := tmp_path / "tools").mkdir()
     shutil.copy(traced_node.__file__, tools)
     traces = {released: tmp_path / "old.trace", ROOT: tmp_path / "new.trace"}
@@ -308,7 +308,7 @@ def test_an_aged_directory_of_format_7_shrinks_after_the_upgrade(tmp_path):
             assert node.stop() == 0
             return sum(path.stat().st_size for path in node.data.glob("shards/[1-9]*/checkpoint"))
 
-        use_source(node, export_last_release(tmp_path / "released", FORMAT_7_RELEASE))
+        use_source(node, export_last_release(FORMAT_7_RELEASE))
         cluster.start()
         stream = Stream(cluster)
         for _ in range(20):

@@ -427,7 +427,7 @@ async def change_released_app(
     node, name: str, watermarks: str, produce: Callable, folder: Path, commit: str = LAST_RELEASE
 ) -> None:
     """Start an app with a release, then add an output, and then raise its version. Every worker is killed."""
-    source = export_last_release(folder / "release", commit)
+    source = export_last_release(commit)
     # The working directory would otherwise come first in the search path.
     release = {"PYTHONPATH": f"{source}:{ROOT}", "PYTHONSAFEPATH": "1", "TIMESPLIT_PURE": "1"}
     for end, changes, more in (3, "", release), (5, "added", {}), (7, "added version", {}):

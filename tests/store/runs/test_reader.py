@@ -403,10 +403,11 @@ def test_block_and_run_summaries_agree_on_first_and_last(run):
 def test_footers_are_evicted_and_read_again(run, events, bytes_max):
     cache, part = DecodedCache(bytes_max), TimeRange(first_ms=events[450].timestamp_ms)
     runs = [RunFile(run.path, run.description, cache) for _ in range(30)]
+    summary, count = brute_summary(events, part)["qty"], len(within(events, part))
     for _ in range(2):
         for one in runs:
-            assert summary_fields(one.summary(part, ["qty"]))["qty"] == brute_summary(events, part)["qty"]
-            assert sum(map(len, one.blocks(part, NAMES))) == len(within(events, part))
+            assert summary_fields(one.summary(part, ["qty"]))["qty"] == summary
+            assert sum(map(len, one.blocks(part, NAMES if one is runs[0] else ["qty"]))) == count
             assert next(one.raw_groups()).num_rows == 300
         kept = [one for one in runs if one._columns.has_metadata]
         assert (

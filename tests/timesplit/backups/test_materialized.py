@@ -158,7 +158,7 @@ async def test_a_transaction_that_was_open_in_the_source_leaves_its_offsets_unre
 
 @pytest.mark.evidence
 async def test_a_release_of_format_7_saves_and_restores_the_rows_as_an_ordinary_topic(tmp_path):
-    source = export_last_release(tmp_path / "release", FORMAT_7_RELEASE)
+    source = export_last_release(FORMAT_7_RELEASE)
     environment = {**os.environ, "PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
     async with cluster(tmp_path) as (nodes, one):
         for verb, *rest in ("backup",), ("restore", "v", "--as", "old"):

@@ -54,8 +54,8 @@ def export_released(start_released, folder, topics):
 
 
 @pytest.fixture(scope="module")
-def start_released(tmp_path_factory):
-    source = export_last_release(tmp_path_factory.mktemp("released"), FORMAT_7_RELEASE)
+def start_released():
+    source = export_last_release(FORMAT_7_RELEASE)
     environment = {**os.environ, "PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
     return lambda *arguments: subprocess.Popen(
         [sys.executable, *map(str, arguments)],
@@ -150,7 +150,7 @@ async def test_an_upgraded_topic_gets_no_ids_until_they_are_requested(tmp_path):
 @pytest.mark.evidence
 @pytest.mark.timeout(600)
 def test_the_released_command_continues_its_table_on_an_upgraded_node_until_the_rewrite(tmp_path):
-    released = export_last_release(tmp_path / "released", FORMAT_7_RELEASE)
+    released = export_last_release(FORMAT_7_RELEASE)
     node, catalog = NodeProcess(tmp_path / "data"), open_catalog(str(tmp_path / "tables"), None)
     events = []
 
