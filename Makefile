@@ -2,7 +2,7 @@
 # make demo ONCE=1           Stop when the demo is done; exit with 0 only if its results are verified.
 # make demo CLUSTER=3        Run the demo against three nodes.
 # make quick                 Run lint and the fast tests (about a minute).
-# make test                  Run lint and all tests that need only Python and a C compiler.
+# make test                  Run lint and the main tests, which need only Python and a C compiler.
 # make test-system           Install the test tools, with sudo, and run the remaining tests and the full type check.
 # make evidence              Run the long tests with fixed seeds, in groups. Resumes, unless ANEW=1. LIST=1 lists the groups.
 # make evidence ONLY=a,b     Run these groups, and install only their programs.
@@ -43,13 +43,16 @@ VENV := .venv
 BIN := $(VENV)/bin
 STAMPS := .make
 # Most tests wait for a disk, a timer or another process, so run one more test process than there are cores.
-TESTERS ?= $(shell expr $$(nproc) + 1)
+# Each of them imports all tests and claims a block of ports, hence the limit.
+TESTERS ?= $(shell echo $$(($$(nproc) < 12 ? $$(nproc) + 1 : 12)))
 # Without cached bytecode, every process that a test starts would spend a second or more compiling modules.
 unexport PYTHONDONTWRITEBYTECODE
 
 # No test uses linear algebra, and OpenBLAS would start spinning threads in every process that imports numpy.
 PYTEST = env -u MAKEFLAGS -u MAKELEVEL OPENBLAS_NUM_THREADS=1 $(BIN)/pytest -q -p no:cacheprovider \
 	--numprocesses $(TESTERS) --dist worksteal
+# With Node's small default for new objects, garbage collection takes a quarter of the type checker's time.
+PYRIGHT := env NODE_OPTIONS=--max-semi-space-size=128 $(BIN)/basedpyright
 
 # Test folders that run in one process and need no external tools.
 QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators timesplit/config \
@@ -103,12 +106,12 @@ style: $(STAMPS)/dev
 	$(BIN)/lint-imports --no-cache
 
 lint: style
-	$(BIN)/basedpyright
+	$(PYRIGHT)
 
 # Type-checking everything takes minutes, so only source files with uncommitted changes are checked.
 changed-types: $(STAMPS)/dev
 	{ git diff --name-only --diff-filter=d HEAD -- $(SOURCES); git ls-files --others --exclude-standard -- $(SOURCES); } \
-		2>/dev/null | grep '\.py$$' | xargs -r $(BIN)/basedpyright
+		2>/dev/null | grep '\.py$$' | xargs -r $(PYRIGHT)
 
 quick: style changed-types
 	$(PYTEST) --tier core $(QUICK_TESTS)
@@ -122,7 +125,7 @@ test-system:
 
 # The output is shown only if the check fails.
 test-types: $(STAMPS)/dev
-	$(BIN)/basedpyright > $(STAMPS)/types.log 2>&1 || { cat $(STAMPS)/types.log; exit 1; }
+	nice $(PYRIGHT) > $(STAMPS)/types.log 2>&1 || { cat $(STAMPS)/types.log; exit 1; }
 
 system-suite: $(STAMPS)/dev $(STAMPS)/tools
 	$(PYTEST) --tier system

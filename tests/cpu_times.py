@@ -1,6 +1,6 @@
 """A pytest plugin that lists the files and tests that use the most CPU: `pytest -p tests.cpu_times`.
 
-A child process counts for the test during which it ends. `.make/cpu_times.tsv` gets the CPU and wall time of each test.
+A child process counts for the test during which it ends. `.make/cpu_times.TIER.tsv` gets each test's CPU and wall time.
 """
 
 import os
@@ -32,8 +32,10 @@ def pytest_runtest_logreport(report):
 
 
 def pytest_terminal_summary(terminalreporter, config):
+    if hasattr(config, "workerinput"):
+        return
     lines = (f"{cpu_s:.2f}\t{_wall_s[name]:.2f}\t{name}\n" for name, cpu_s in _cpu_s.most_common())
-    (config.rootpath / ".make" / "cpu_times.tsv").write_text("".join(lines))
+    (config.rootpath / ".make" / f"cpu_times.{config.option.tier or 'all'}.tsv").write_text("".join(lines))
     files = Counter()
     for name, cpu_s in _cpu_s.items():
         files[name.partition("::")[0]] += cpu_s

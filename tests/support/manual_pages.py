@@ -63,6 +63,7 @@ def follow(page: Path, folder: Path) -> int:
         "COLUMNS": "200",
     }
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # otherwise every process recompiles all modules
+    environment.pop("PYTEST_ADDOPTS", None)  # a page may run pytest
     count = 0
     with ExitStack() as running:
         for language, block in BLOCK.findall(text):

@@ -1,15 +1,18 @@
 """Free ports for servers whose address must be known before they start, or that restart on the same address.
 
 A port in the kernel's ephemeral range can be given to another socket between the check and the bind. These ports are
-below that range, and a test process hands them out in rotation.
+below that range, and each test process claims a block of them, which it hands out in rotation.
 """
 
+import atexit
 import os
 import socket
 from collections.abc import Iterator
+from itertools import cycle
 from pathlib import Path
 
 FIRST_PORT = 10_000
+BLOCK_SIZE = 700
 _RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 
 
@@ -20,7 +23,7 @@ def free_ports(count: int) -> list[int]:
 
 def consecutive_ports(count: int) -> list[int]:
     """Return consecutive free ports."""
-    while (found := free_ports(count))[-1] - found[0] >= count:
+    while (found := free_ports(count))[-1] - found[0] != count - 1:
         pass
     return found
 
@@ -28,15 +31,18 @@ def consecutive_ports(count: int) -> list[int]:
 def _free() -> Iterator[int]:
     end = int(_RANGE.read_text().split()[0])
     assert end > FIRST_PORT, f"the ephemeral port range starts too low, at {end}"
-    # Each xdist worker has its own range. Concurrent test runs start at different positions in it.
-    worker = os.environ.get("PYTEST_XDIST_WORKER")
-    count = (end - FIRST_PORT) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    first = FIRST_PORT + int((worker or "gw0").removeprefix("gw")) * count
-    at = (os.getppid() if worker else os.getpid()) * 61 % count
-    while True:
-        at = (at + 1) % count
-        if _is_free(first + at):
-            yield first + at
+    blocks = range(FIRST_PORT, end - BLOCK_SIZE, BLOCK_SIZE)
+    at = os.getpid() % len(blocks)
+    # The name of an abstract socket is a lock that all users share, and that ends with its process.
+    claim = socket.socket(socket.AF_UNIX)
+    atexit.register(claim.close)
+    for first in (*blocks[at:], *blocks[:at]):
+        try:
+            claim.bind(f"\0timesplit test ports {first}")
+        except OSError:
+            continue
+        yield from filter(_is_free, cycle(range(first, first + BLOCK_SIZE)))
+    raise RuntimeError(f"Other test processes have claimed all {len(blocks)} blocks of ports. Lower TESTERS.")
 
 
 def _is_free(port: int) -> bool:
