@@ -1,14 +1,17 @@
 """Pytest setup for all tests: Hypothesis without deadlines on shared machines, work stealing, and async tests."""
 
+import fcntl
 import gc
 import inspect
 import signal
+from contextlib import ExitStack
+from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support import FIXED_PLACEMENT_DELAY_MS
-from tests.support.async_tests import DEADLINE_S, run_test
+from tests.support.async_tests import DEADLINE_S, has_virtual_time, run_test
 from tests.support.fork_server import ForkServer
 from tests.support.s3_servers import moto_bucket, moto_server, seaweed_bucket, seaweed_server
 from tests.support.server_process import DEFAULT_ENVIRONMENT
@@ -37,8 +40,22 @@ fork_server.install()
 
 
 def pytest_collection() -> None:
+    if settings().derandomize:
+        # Hypothesis also draws the literals of our imported modules, so examples would depend on the earlier tests.
+        patch("hypothesis.internal.conjecture.providers.is_local_module_file", lambda _path: False).start()
     # Nearly all objects that the collection creates stay alive.
     gc.disable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    """Let one process at a time import a test module, so that the others find its bytecode instead of compiling it."""
+    with ExitStack() as stack:
+        if isinstance(collector, pytest.Module) and not any(
+            collector.path.parent.glob(f"__pycache__/{collector.path.stem}.*")
+        ):
+            fcntl.flock(stack.enter_context(collector.path.open()), fcntl.LOCK_EX)
+        return (yield)
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
@@ -73,7 +90,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
         return
     limit = pyfuncitem.get_closest_marker("timeout")
     deadline_s = DEADLINE_S if limit is None else limit.args[0] - 5
-    is_virtual = pyfuncitem.get_closest_marker("virtual_time") is not None
+    is_virtual = has_virtual_time(pyfuncitem)
 
     def run(*arguments: object, **named: object) -> None:
         run_test(inner(*arguments, **named), deadline_s=deadline_s, is_virtual=is_virtual)

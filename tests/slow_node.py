@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.async_tests import has_virtual_time
 from tests.support.memory_transport import MemoryLinks
 from tests.support.node_cluster import NodeCluster
 
@@ -19,13 +20,15 @@ SYNC_DELAY_S = 0.1
 
 
 @pytest.fixture(autouse=True)
-def slow_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def slow_node(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if has_virtual_time(request.node):
+        return
     slow_nodes = {}
     create, deliver_soon, sync = NodeCluster.__init__, MemoryLinks.deliver_soon, os.fdatasync
 
     def create_with_slow_node(cluster, *arguments, **options) -> None:
         create(cluster, *arguments, **options)
-        if cluster.folder is not None and len(cluster.disks) > 1:
+        if len(cluster.disks) > 1:
             slow_nodes[id(cluster.network)] = cluster, max(cluster.disks)
 
     def deliver_later(links, node) -> None:

@@ -22,7 +22,8 @@ runner, pass it by component, as in `node_cluster(components={"packing": {"check
 
 Tests of the gateway alone use `fake_node` and `fake_stream` behind `kafka_listener` or `asgi`. An `async def` test
 needs no marker (see `async_tests`). To control time, use `fake_clock` for code that is given a clock, and
-`virtual_loop` for code that uses the event loop's time.
+the marker `virtual_time` (`virtual_loop`) for code that uses the event loop's time, also with real files. `services`
+pauses a background service, and `settling` waits for elections, moves and replication.
 
 A test that runs in real time must pass even if any process pauses at any point; `make shake` checks that. A test must
 tolerate the state that earlier tests of its module left in shared fixtures, and must not depend on it.

@@ -6,14 +6,20 @@ The loop is uvloop, as in production. With `@pytest.mark.virtual_time` it is a `
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import partial
 from typing import TypeVar
 
 import uvloop
 
+from .services import pausable_services
 from .virtual_loop import VirtualLoop, virtual_threads
 
 T = TypeVar("T")
 DEADLINE_S = 170.0  # below pytest's timeout, whose alarm does not interrupt a waiting uvloop
+
+
+def has_virtual_time(item) -> bool:
+    return bool(item.get_closest_marker("virtual_time")) and not item.get_closest_marker("real_time")
 
 
 def run_test(
@@ -25,11 +31,14 @@ def run_test(
     async def run_with_deadline() -> None:
         asyncio.get_running_loop().set_exception_handler(lambda _loop, fault: errors.append(fault))
         async with asyncio.timeout(None if is_virtual else deadline_s):
-            await work
+            with pausable_services():
+                await work
 
     with (
         virtual_threads() if is_virtual else nullcontext(),
-        asyncio.Runner(loop_factory=VirtualLoop if is_virtual else uvloop.new_event_loop) as runner,
+        asyncio.Runner(
+            loop_factory=partial(VirtualLoop, deadline_s) if is_virtual else uvloop.new_event_loop
+        ) as runner,
     ):
         runner.run(run_with_deadline())
     assert not errors, errors

@@ -1,8 +1,8 @@
 """Complete nodes in one process, connected in memory, with real Raft groups, catalogs and elections.
 
-By default, logs are in memory, and other files are in a temporary folder. Mark such tests `virtual_time`, so that waits
-take no time and no threads are used. With a `folder`, logs, threads and time are real. Sealing, packing and erasure
-need that, because they open the log's files (see `time_nodes`).
+By default, logs are in memory, and other files are in a temporary folder. With a `folder`, logs are real files too.
+Sealing, packing and erasure need that, because they open the log's files (see `time_nodes`). Either way, mark the test
+`virtual_time` unless it needs sockets, so that waits take no time and no threads are used.
 
 To choose leaders and lagging replicas yourself, use `memory_cluster`. For processes, use `server_process`.
 """
@@ -67,7 +67,9 @@ from tests.support.fake_clock import FakeClock
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.memory_transport import MemoryLinks, Network
 from tests.support.raft_hosts import DIRECTORY, in_memory
-from tests.support.virtual_loop import VirtualClock
+from tests.support.services import NODE_ID
+from tests.support.settling import until_settled
+from tests.support.virtual_loop import VirtualClock, VirtualLoop
 from timesplit.assembly.environment import Environment
 from timesplit.assembly.wiring import wire_node
 from timesplit.config.settings import Settings
@@ -79,6 +81,8 @@ SETTINGS = RaftSettings(segment_bytes=64 * 1024)
 # For real time: all nodes share one loop on a possibly busy machine, and no thread sends their liveness heartbeats.
 REAL_TIME_SETTINGS = RaftSettings(segment_bytes=1 << 20, election_ms=2_000)
 HOUR_MS = 3_600_000
+# With real files, work takes some virtual time, so that sealing and packing also run while a test keeps writing.
+ITERATION_S = 0.000_05
 # By keyword of `NodeInstance`: the class of a component's settings, and the fields in which tests differ from a server.
 # The probe of disk space returns a constant, so polling it would only cost time.
 COMPONENTS = {
@@ -134,7 +138,10 @@ class NodeInstance:
         assert components.keys() <= COMPONENTS.keys(), f"unknown components among {[*components]}"
         self.peer, self.node_id, self.disk, self.now_ms = peer, peer.node_id, disk, now_ms
         self.failures: list[tuple[int | None, Exception]] = []
-        threads = HostDependencies() if disk is None else in_memory(VirtualClock(), seed)
+        is_virtual = isinstance(loop := asyncio.get_running_loop(), VirtualLoop)
+        if is_virtual and disk is None:
+            loop.iteration_s = ITERATION_S
+        threads = HostDependencies() if disk is None and not is_virtual else in_memory(VirtualClock(), seed)
         intervals = {} if disk is None else IN_MEMORY_INTERVALS
         self.links = None if network is None else MemoryLinks(network, peer, SETTINGS.link_queue_bytes_max)
         self.peers = None if self.links is None else Peers(self.links, SETTINGS.rpcs_max, threads.clock)
@@ -171,7 +178,11 @@ class NodeInstance:
     async def start(self) -> None:
         if self.peers is not None:
             await self.peers.start()
-        await self.node.start()
+        token = NODE_ID.set(self.node_id)
+        try:
+            await self.node.start()
+        finally:
+            NODE_ID.reset(token)
 
     async def register(self, kafka_port: int = 0, http_port: int = 0) -> None:
         at = int(self.node_id)
@@ -372,14 +383,8 @@ class NodeCluster:
     def replicas(self, shard_id: int) -> list[Shard]:
         return [member.node.shards[shard_id] for member in self.running if shard_id in member.node.shards]
 
-    async def until_caught_up(self) -> None:
-        """Wait until every running replica has applied the entries that any replica has applied by now."""
-        shard_ids = {shard_id for member in self.running for shard_id in member.node.shards}
-        wanted = {one: max(shard.group.applied for shard in self.replicas(one)) for one in shard_ids}
-        await self.until(
-            lambda: all(shard.group.applied >= index for one, index in wanted.items() for shard in self.replicas(one)),
-            what="all replicas have caught up",
-        )
+    async def until_settled(self) -> None:
+        await until_settled([member.node for member in self.running])
 
     async def until_equal(self, shard_id: int) -> None:
         """Wait until all running replicas of the shard have the same applied index and state."""

@@ -32,9 +32,10 @@ async def until_true(
 
     If a `clock` is given, it advances by `step_ms` after each poll.
     """
-    end = time.monotonic() + deadline_s
+    now_s = asyncio.get_running_loop().time
+    end = now_s() + deadline_s
     while not condition():
-        assert time.monotonic() < end, f"{what} did not come true in {deadline_s} s"
+        assert now_s() < end, f"{what} did not come true in {deadline_s} s"
         if clock is not None:
             clock.advance(step_ms)
         await asyncio.sleep(0.002)

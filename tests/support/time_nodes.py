@@ -1,4 +1,4 @@
-"""A cluster of complete nodes with real threads, files and time, and helpers for streams."""
+"""A cluster of complete nodes with real files, and helpers for streams."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

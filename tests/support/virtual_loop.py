@@ -1,31 +1,44 @@
 """An event loop with virtual time, which jumps to the next timer whenever the loop is idle.
 
-Code that runs in it must not wait for a socket or a process. With `virtual_threads`, the work of threads runs inline.
+With `virtual_threads`, work in threads and in worker processes takes no time, so a busy machine changes nothing that a
+test observes. Files may be real. Code that runs in this loop must not wait for a socket or for a thread of its own.
 """
 
 import asyncio
 import selectors
+import time
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
 from unittest.mock import patch
 
 from raft.clock import LoopClock
+
+from .worker_threads import simulated_worker_threads
 
 
 class _JumpingSelector(selectors.DefaultSelector):
     loop: "VirtualLoop"
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        # The loop would only log the error that pytest's timeout raises in a callback.
+        assert time.monotonic() < self.loop.real_deadline_s, "the test has exceeded its limit of real time"
+        if timeout != 0 and self.loop.outside_work:
+            return super().select(1)
         assert timeout is not None, "deadlock: no task is ready and no timer is set"
-        if timeout > 0:
-            self.loop.passed_s += timeout
+        self.loop.passed_s += timeout or self.loop.iteration_s
         # The loop's own wake-up socket is not worth a system call in each iteration.
         return super().select(0) if len(self.get_map()) > 1 else []
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    def __init__(self) -> None:
+    """A busy iteration takes `iteration_s`. Time does not jump until the futures in `outside_work` are done."""
+
+    def __init__(self, real_limit_s: float) -> None:
+        self.real_deadline_s = time.monotonic() + real_limit_s
         self.passed_s = 1_000.0
+        self.iteration_s = 0.0
+        self.outside_work: set[asyncio.Future] = set()
         selector = _JumpingSelector()
         selector.loop = self
         super().__init__(selector)
@@ -43,11 +56,13 @@ class VirtualClock(LoopClock):
 
 @contextmanager
 def virtual_threads() -> Iterator[None]:
-    """Run the work of `anyio.to_thread` in the loop, because virtual time would race ahead of a real thread."""
+    """Simulate `anyio.to_thread` and wait for worker processes, because virtual time would race ahead of both."""
 
-    async def run_sync(work, *arguments, **_):
-        await asyncio.sleep(0)
-        return work(*arguments)
+    def wrap_future(work: Future) -> asyncio.Future:
+        pending = asyncio.get_running_loop().outside_work
+        pending.add(wrapped := asyncio.futures.wrap_future(work))
+        wrapped.add_done_callback(pending.discard)
+        return wrapped
 
-    with patch("anyio.to_thread.run_sync", run_sync):
+    with simulated_worker_threads(lambda: 0), patch("asyncio.wrap_future", wrap_future):
         yield

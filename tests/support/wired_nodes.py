@@ -16,6 +16,7 @@ from timesplit.config.settings import Settings
 
 from .polling import until_true
 from .ports import free_ports
+from .settling import until_settled
 
 T = TypeVar("T")
 DEADLINE_S = 90.0
@@ -81,6 +82,9 @@ class WiredNodes:
 
     async def stop(self, *node_ids: int) -> None:
         await asyncio.gather(*(self.running.pop(node_id).close() for node_id in node_ids))
+
+    async def until_settled(self) -> None:
+        await until_settled([assembly.node for assembly in self.running.values()])
 
     async def on_any(self, call: Callable[[Node], Awaitable[T]]) -> T:
         """Try a call on each node in turn until one accepts it, as a client does that looks for a leader."""

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, nullcontext
 from contextvars import copy_context
+from functools import lru_cache
 from typing import TypeVar
 from unittest.mock import patch
 
@@ -96,7 +97,7 @@ class _LoopFuture(Future):
 @contextmanager
 def simulated_worker_threads(draw: Callable[[], float]) -> Iterator[None]:
     """Simulate all worker threads. Each starts after `draw()` times `START_S`."""
-    thread_locals = _find_thread_locals()
+    thread_locals = _find_thread_locals(len(sys.modules))
 
     async def run_sync(
         work: Callable[..., T],
@@ -179,6 +180,8 @@ def _block_on(awaitable: Coroutine[object, object, T]) -> T:
     return thread.parent.switch(awaitable)
 
 
-def _find_thread_locals() -> list[threading.local]:
+@lru_cache(maxsize=1)
+def _find_thread_locals(_module_count: int) -> list[threading.local]:
+    """Search the product's modules. The argument makes the search repeat only after an import."""
     modules = [module for name, module in sys.modules.items() if name.startswith(PRODUCT_PACKAGES)]
     return [value for module in modules for value in vars(module).values() if isinstance(value, threading.local)]

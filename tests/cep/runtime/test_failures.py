@@ -383,7 +383,9 @@ async def test_no_transaction_waits_for_a_slow_agent(monkeypatch: pytest.MonkeyP
 
     agent = asyncio.create_task(take())
     await events.merged.runner.start()
-    await until_true(lambda: len(broker.committed_rows) == WINDOW_COUNT or len(taken) > WINDOW_COUNT)
+    await until_true(
+        lambda: len(broker.committed_rows) == WINDOW_COUNT or len(taken) > WINDOW_COUNT, deadline_s=4 * TRANSACTION_S
+    )
     await events.merged.runner.stop()
     agent.cancel()
     assert taken == [n * 1_000 + 999 for n in range(WINDOW_COUNT)]

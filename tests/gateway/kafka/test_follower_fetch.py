@@ -76,7 +76,7 @@ async def racks(cluster: NodeCluster | None = None, *, partitions: int = 1) -> A
                 await leader.partition("t", index).shard.transfer(N1)
                 await cluster.until(lambda index=index: cluster[1].partition("t", index).shard.is_leader)
             await cluster.append("t", b"first", index=index)
-        await cluster.until_caught_up()
+        await cluster.until_settled()
         yield (found := Racks(cluster))
     finally:
         for at, client in found.clients.items() if found else ():
@@ -201,7 +201,7 @@ async def test_a_follower_stops_at_open_transactions_and_lists_aborted_ones() ->
     async with racks() as it:
         producer = await open_producer(it.cluster)
         await producer.write(producer.node.topics.get("t"), 0, it.cluster[1].rows(b"aborted"), wall_ms())
-        await it.cluster.until_caught_up()
+        await it.cluster.until_settled()
         served = await it.fetch(2, isolation_level=1)
         assert (summarize(served), served.high_watermark, served.last_stable_offset) == ((0, -1, [b"first"]), 2, 1)
 
@@ -240,7 +240,7 @@ async def test_a_failing_follower_soon_sends_its_consumers_to_the_leader(fault: 
         monkeypatch.undo()
         it.cluster.network.rejoin(N2)
         it.cluster.network.release(N1, N2)
-        await it.cluster.until_caught_up()
+        await it.cluster.until_settled()
         await asyncio.sleep(LAG_S_MAX)
         assert summarize(await it.fetch(1, 1)) == (0, 2, [])
         assert summarize(await it.fetch(2)) == (ErrorCode.OFFSET_OUT_OF_RANGE, 1, [])
@@ -349,7 +349,7 @@ async def test_a_follower_serves_its_own_packs_without_erased_records(tmp_path: 
         topic = cluster.node(1).topics.get("t")
         await cluster.until(lambda: first_log_offset(cluster[2], topic) > 0, what="node 2 has packed its log")
         await cluster.node(1).erasures.erase("t", b"k0")
-        await cluster.until_caught_up()
+        await cluster.until_settled()
         offsets, offset = [], 0
         while offset < 41:
             served = await it.fetch(2, offset, bytes_max=50_000)
@@ -371,7 +371,7 @@ async def test_a_follower_serves_the_committed_records_of_a_compacted_topic_from
             await producer.write(topic, 0, [Record(0, cluster.wall.now_ms(), b"k", value)], cluster.wall.now_ms())
             if value != b"open":
                 await producer.end(is_commit=value != b"aborted")
-        await cluster.until_caught_up()
+        await cluster.until_settled()
         cluster.wall.advance(200_000)
         await cluster.node(2).maintenance.packer.rewriter.rewrite_due()
         await cluster.until(lambda: it.shard(2).history.compacted_end(topic.topic_id.bytes, 0) == 7)

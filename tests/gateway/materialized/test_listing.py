@@ -1,9 +1,13 @@
 """What `information_schema.materialized_views` reveals of a source."""
 
+import pytest
+
 from sharding.access.interfaces import Operation
 from tests.gateway.materialized.test_service import ADMIN, ANN, BOB
 from tests.sharding.access.samples import acl
 from tests.support.view_node import view_node
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_the_listing_names_only_a_source_that_the_user_may_describe(tmp_path):

@@ -9,6 +9,9 @@ from tests.gateway.materialized.test_service import ADMIN, ANN, BOB, wait_for_er
 from tests.sharding.access.samples import acl
 from tests.support.view_node import view_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 QUERY = "SELECT _ts, n FROM t"
 
 

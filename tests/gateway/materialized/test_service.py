@@ -24,6 +24,9 @@ from tests.gateway.materialized.test_step import RISES, ROWS
 from tests.sharding.access.samples import acl
 from tests.support.view_node import START_MS, SUMS, view_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 ANN, BOB = (Requester(Principal(name), "127.0.0.1") for name in ("ann", "bob"))
 ADMIN = acl("User:ANONYMOUS", Operation.ALTER, CLUSTER_NAME, kind=ResourceType.CLUSTER)
 LISTING = "SELECT name, state, error, definition FROM information_schema.materialized_views"

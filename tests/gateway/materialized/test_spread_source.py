@@ -17,8 +17,11 @@ from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.spread_cluster import spread_cluster
 from tests.support.view_node import SUMS, serve_views, view_node
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.mark.system
+@pytest.mark.real_time
 async def test_a_backfill_waits_for_the_bucket_and_every_node_reports_that(tmp_path, monkeypatch):
     monkeypatch.setattr(runner, "POLL_S", 0.1)
     monkeypatch.setattr(runner, "PATIENCE_S", 0)

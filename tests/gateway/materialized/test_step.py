@@ -14,6 +14,9 @@ from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
 from tests.support.view_node import START_MS, SUMS, view_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 ROWS = "SELECT _ts, _key, n FROM t WHERE n > 0"
 UNIQUE = "SELECT DISTINCT ON (_ts, s) _ts, s, n FROM t WHERE n > 0"
 RISES = """SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY s ORDER BY _ts MEASURES LAST(_ts) AS _ts, LAST(b.n) - a.n AS n

@@ -2,9 +2,14 @@
 
 from random import Random
 
+import pytest
+
 from gateway.materialized.time_grids import consists_of, find_window_end, round_down
 from sharding.api.materialized import TimeGrid
 from tests.support.view_node import view_node
+
+pytestmark = pytest.mark.virtual_time
+
 
 WINDOWS = (
     *(f"date_trunc('{unit}', _ts)" for unit in ("hour", "week", "quarter")),

@@ -15,6 +15,7 @@ from store.query import latest_records
 from tests.sharding.access.samples import acl
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
+from tests.support.services import pause_service
 from tests.support.time_node import time_node
 
 from .test_service import REQUESTER, START_MS, run_query, run_sql_service
@@ -66,7 +67,7 @@ async def test_the_table_follows_the_log_in_every_kind_of_topic(tmp_path, monkey
         assert "filter: n > 1" in explained
         assert (await sql.plan("FROM t.__latest", (), REQUESTER)).schema == (await sql.plan("FROM t", (), None)).schema
 
-        await node.node.erasures.eraser.close()
+        await pause_service("erase")
         await node.node.erasures.erase("t", expected[0][0])
         monkeypatch.setattr(latest_records, "KEYS_MAX", 16)
         monkeypatch.setattr(latest_records, "BUFFERED_MIN", 8)

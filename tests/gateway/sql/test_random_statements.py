@@ -21,6 +21,7 @@ from store.model.events import Record
 from store.model.schema import Schema
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
+from tests.support.services import pause_service
 from tests.support.time_node import TimeNode, time_node
 
 from .random_statements import (
@@ -226,7 +227,7 @@ class Comparison:
 
     async def erase(self, key: bytes) -> None:
         """Erase a key's records, which then stay in the log and the runs, so that every query has to hide them."""
-        await self.node.node.erasures.eraser.close()
+        await pause_service("erase")
         for name, rows in self.rows.items():
             await self.node.node.erasures.erase(name, key)
             rows[:] = [row for row in rows if row["_key"] != key]

@@ -20,6 +20,8 @@ from tests.support.partitions import read_records
 from tests.support.time_node import time_node
 from timesplit.backups.topic_loader import REQUEST_BYTES
 
+pytestmark = pytest.mark.virtual_time
+
 
 def batch_at(*offsets: int) -> bytes:
     return encode_batch([Record(offset, 1000 + offset, b"k", b"{}") for offset in offsets], base_offset=offsets[0])

@@ -3,9 +3,13 @@
 from pathlib import Path
 from unittest.mock import patch
 
+import pytest
+
 from sharding.cluster.catalog import Catalog
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import time_node
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_creating_and_deleting_a_topic_does_not_read_the_manifests_of_other_topics(tmp_path: Path) -> None:

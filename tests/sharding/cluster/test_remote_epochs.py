@@ -1,6 +1,10 @@
 """Leader epochs on a node that has no replica of the partition."""
 
+import pytest
+
 from tests.support.spread_cluster import spread_cluster
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_a_node_without_a_replica_reports_the_epoch_of_each_new_leader(tmp_path):

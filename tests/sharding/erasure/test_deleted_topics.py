@@ -1,13 +1,12 @@
 """An erasure ends only once the deleted topics, which may have had the key, have left every disk and the bucket."""
 
-from unittest.mock import AsyncMock, patch
+from unittest.mock import patch
 
 import pytest
 
 from sharding.api.topics import NewTopic
 from sharding.erasure import dropped_partitions
 from sharding.erasure.locations import deleted_topics
-from sharding.erasure.locations.deleted_topics import DeletedTopics
 from sharding.shards.commands.splits import Drop
 from sharding.shards.commands.table import encode
 from store.model.events import Record
@@ -21,7 +20,11 @@ from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.sharding.remote.pack_sites import EVICTED, pack_site, short_pauses  # noqa: F401 - a fixture
 from tests.support import partitions
 from tests.support.disk_bytes import files_with
+from tests.support.live_files import list_files
+from tests.support.services import pause_service, resume_service
 from tests.support.view_node import view_node
+
+pytestmark = pytest.mark.virtual_time
 
 
 @pytest.fixture(autouse=True)
@@ -76,7 +79,8 @@ async def test_an_erasure_is_not_over_while_a_view_that_was_dropped_meanwhile_is
         async def visit_source(jobs, end):
             await visit_until([job for job in jobs if job.topic_id == source_id], end)
 
-        with patch.object(eraser, "_visit_until", visit_source), patch.object(DeletedTopics, "_purge_due", AsyncMock()):
+        await pause_service("purge deleted topics")
+        with patch.object(eraser, "_visit_until", visit_source):
             await erase(one, ADA)
             await finish(one, lambda found: all("materialized" in text for text in found.nodes[0].left))
             while any(job.topic_id == source_id for job in eraser._jobs.values()):
@@ -85,6 +89,7 @@ async def test_an_erasure_is_not_over_while_a_view_that_was_dropped_meanwhile_is
             (found,) = await one.node.erasures.list_erasures("t")
             assert not found.is_over
             assert "deleted topics" in found.nodes[0].left[0]
+        resume_service("purge deleted topics")
         await finish(one)
         assert files_with(tmp_path, ADA.encode()) == []
 
@@ -98,7 +103,7 @@ async def test_other_shards_are_purged_on_all_replicas_and_on_one_that_returns_l
         copy, kept = [await admin.create_topic(NewTopic(name=one, replication_factor=3)) for one in ("copy", "kept")]
         await write(cluster, topic, 0, 5)
         await write(cluster, copy, 0, 150)
-        assert list(tmp_path.rglob(f"{copy.topic_id}.*"))
+        await cluster.until(lambda: list_files(tmp_path, f"**/{copy.topic_id}.*"), what="the copy is packed")
         leader = cluster.leader(kept, 0).partition(kept)
         await partitions.append(leader, [Record(0, cluster.wall.now_ms(), b"k", b"v")], now_ms=cluster.wall.now_ms())
         await admin.delete_topic("copy")

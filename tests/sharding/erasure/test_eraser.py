@@ -15,6 +15,8 @@ from tests.sharding.erasure.test_erasures_on_nodes import write
 from tests.sharding.erasure.test_former_replicas import move, shard_of
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture(autouse=True)
 def endless_erasures(monkeypatch):

@@ -16,6 +16,8 @@ from tests.support.node_cluster import NodeInstance
 from tests.support.partitions import append
 from tests.support.time_node import TimeNode
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Model:
     """The remaining records by partition and offset. `gone` holds the keys that must no longer exist anywhere."""

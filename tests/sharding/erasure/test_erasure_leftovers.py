@@ -21,6 +21,9 @@ from tests.support.disk_bytes import files_with
 from tests.support.node_cluster import FORMAT_6, wall_ms
 from tests.support.time_nodes import SCHEMA
 
+pytestmark = pytest.mark.virtual_time
+
+
 CONFIGS = {"lateness.ms": "20", "tick.ms": "20"}
 
 

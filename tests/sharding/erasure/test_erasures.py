@@ -25,6 +25,9 @@ from tests.support.partitions import append
 from tests.support.time_node import TimeNode, value_of
 from timesplit.offline.check import check_directory
 
+pytestmark = pytest.mark.virtual_time
+
+
 KEY = b"ada.lovelace@example.org"
 
 
@@ -73,6 +76,7 @@ async def wait_for_erasure(node: TimeNode, topic: Topic) -> ErasureDescription:
     return found[-1]
 
 
+@pytest.mark.real_time
 async def test_erased_key_is_hidden_at_once_and_removed_from_every_file(tmp_path: Path) -> None:
     clock = FakeClock()
     async with packing_node(tmp_path, clock) as node:

@@ -22,6 +22,8 @@ from tests.support.disk_bytes import files_with
 from tests.support.node_cluster import NodeCluster, wall_ms
 from tests.support.time_nodes import TimeNodes
 
+pytestmark = pytest.mark.virtual_time
+
 
 class ErasingNodes(TimeNodes):
     def _node_options(self, node_id: int) -> dict[str, object]:

@@ -11,7 +11,6 @@ from sharding.cluster.shard_access import ShardAccess
 from sharding.erasure.locations.former_replicas import StaleDataRequest
 from sharding.erasure.status import ErasureStatus, describe
 from sharding.errors import NotLeaderError, TimedOutError
-from sharding.files.collector import FileCollector
 from sharding.files.registry import Reservation
 from store.model.queries import EventsQuery
 from store.records.erasures import SALT_BYTES, Erasure
@@ -23,7 +22,10 @@ from tests.sharding.streams.test_streams import collect_events
 from tests.support.checksums import checksums
 from tests.support.disk_bytes import files_with
 from tests.support.node_cluster import wall_ms
+from tests.support.services import pause_service, resume_service
 from tests.support.time_nodes import SCHEMA
+
+pytestmark = pytest.mark.virtual_time
 
 
 @pytest.fixture(autouse=True)
@@ -40,17 +42,7 @@ def shard_of(cluster, topic):
 async def move(cluster, topic, replicas):
     shard_id = shard_of(cluster, topic).shard_id
     await cluster.running[0].node.cluster_admin.move_shard(shard_id, replicas)
-
-    def has_moved():
-        shards = [cluster.node(one).shards.get(shard_id) for one in replicas]
-        are_members = all(
-            one is not None and {int(peer.node_id) for peer in one.group.configuration.peers} == {*replicas}
-            for one in shards
-        )
-        # The node that is leaving may lead until its removal has committed.
-        return are_members and any(one.is_leader for one in shards)
-
-    await cluster.until(has_moved, what="the shard has moved")
+    await cluster.until_settled()
 
 
 async def wait_for_erasure(cluster):
@@ -63,8 +55,7 @@ async def wait_for_erasure(cluster):
     await wait_until_true(is_over)
 
 
-async def test_an_erasure_waits_until_a_former_replica_has_deleted_its_runs(tmp_path: Path, monkeypatch) -> None:
-    may_delete = asyncio.Event()
+async def test_an_erasure_waits_until_a_former_replica_has_deleted_its_runs(tmp_path: Path) -> None:
     nodes = ErasingNodes(tmp_path, 2)
     try:
         await nodes.start(1, 2)
@@ -75,20 +66,14 @@ async def test_an_erasure_waits_until_a_former_replica_has_deleted_its_runs(tmp_
         events = await nodes.insert(1, topic, [wall_ms() - 100 + at for at in range(10)])
         await nodes.seal(topic)
         key, (old,) = b"k%d" % events[3][0], shard_of(nodes, topic).replicas
-        delete = FileCollector._delete_unused
-
-        async def delete_later(*arguments):
-            await may_delete.wait()
-            await delete(*arguments)
-
         # Otherwise the former replica may be clean before `erase` has collected the reports.
-        monkeypatch.setattr(FileCollector, "_delete_unused", delete_later)
+        await pause_service("file collection")
         await move(nodes, topic, [3 - old])
         await nodes.wait_for_leader(topic)
         assert any(path.endswith(".parquet") for path in files_with(tmp_path / f"node{old}", key))
         begun = await nodes.node(3 - old).erasures.erase("t", key)
         assert [one.node_id for one in begun.nodes if one.left] == [1, 2]
-        may_delete.set()
+        resume_service("file collection")
         await wait_for_erasure(nodes)
         assert files_with(tmp_path, key) == []
     finally:
@@ -188,8 +173,8 @@ async def test_open_erasure_stays_listed_until_the_new_replica_has_learned_of_it
         await write(cluster, topic, 0, 5)
         (old,) = shard_of(cluster, topic).replicas
         new = old % 3 + 1
-        monkeypatch.setattr(cluster.node(old).erasures.eraser, "_process_shard", nothing)
-        monkeypatch.setattr(cluster.node(old)._follower.membership, "_reconfigure", lambda _: asyncio.Event().wait())
+        await pause_service("erase", old)
+        await pause_service("membership", old)
         fetch_report = (replicas := cluster.node(old).erasures.eraser.replicas).fetch_report
         monkeypatch.setattr(replicas, "fetch_report", lambda at, one: nothing() if at == new else fetch_report(at, one))
         begun = await cluster.node(old).erasures.erase("t", KEY)

@@ -21,6 +21,8 @@ from tests.support.memory_bucket import MemoryBucket
 from tests.support.query_cluster import SCHEMA
 from tests.support.spread_cluster import spread_cluster
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.mark.parametrize("is_evicted", [False, True])
 async def test_half_a_split_delays_only_the_erasures_of_its_own_keys(tmp_path, is_evicted):

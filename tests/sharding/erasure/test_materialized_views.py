@@ -14,6 +14,9 @@ from tests.support.partitions import append
 from tests.support.registry_fixtures import avro
 from tests.support.view_node import START_MS, SUMS, view_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 ADA, BOB = "ada.lovelace@example.org", "bob.babbage@example.org"
 PAIRS = """SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY _key ORDER BY _ts MEASURES LAST(_ts) AS _ts, b.n AS n
     AFTER MATCH SKIP TO NEXT ROW PATTERN (a b) WITHIN INTERVAL 1 second DEFINE b AS b.n > 0)"""
@@ -44,7 +47,7 @@ async def finish(one, is_done=lambda found: found.is_over):
     async def run():
         while not all(map(is_done, await one.node.erasures.list_erasures("t"))):
             await one.node.erasures.eraser.run_pass()
-            await anyio.sleep(0.002)
+            await anyio.sleep(0.05)
 
     await one.wait(run())
 

@@ -18,10 +18,6 @@ async def test_a_read_only_node_learns_erasures_and_revocations_from_a_newer_pee
         rows = [Record(0, 1, b"k1", b"{}"), Record(1, 2, b"k2", b"{}")]
         await partitions.append(node.partitions.get(node.topics.get("t"), 0), rows, now_ms=node.now_ms())
 
-    def has_records(node):
-        chains = (one.state.chains.get((node.topics.get("t").topic_id.bytes, 0)) for one in node.shards.values())
-        return any(one is not None and one.stable_end == 2 for one in chains)
-
     async with WiredNodes(tmp_path) as nodes:
         await nodes.start_cluster()
         await nodes[3].topic_admin.create_topic(
@@ -29,8 +25,7 @@ async def test_a_read_only_node_learns_erasures_and_revocations_from_a_newer_pee
         )
         await nodes[3].access.add_acls([ACL])
         await nodes.on_any(write)
-        # A query proves nothing about node 3's log, because another replica serves it until the partition is open here.
-        await until_true(lambda: has_records(nodes[3]), what="node 3 has stored the records")
+        await nodes.until_settled()
         await nodes.stop(3)
         await nodes.on_any(lambda _: nodes[1].erasures.erase("t", b"k1"))
         await nodes[1].access.remove_acls([AclFilter()])

@@ -27,6 +27,8 @@ from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.object_bytes import objects_with
 from tests.support.spread_cluster import spread_cluster
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture(autouse=True)
 def short_erasure_pauses(monkeypatch):
@@ -80,6 +82,7 @@ def list_dirty(site, tmp_path):
     return objects_with(site.bucket.objects, KEY, tmp_path / "scratch")
 
 
+@pytest.mark.real_time
 async def test_evicted_packs_are_replaced_on_a_cluster_despite_an_outage_and_a_new_leader(tmp_path):
     async with pack_site(tmp_path, EVICTED, size=3) as site:
         for one in site.running:

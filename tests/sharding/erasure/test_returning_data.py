@@ -17,8 +17,6 @@ from sharding.cluster.catalog_commands import ReplaceRuns, ReportLoss, SetReplic
 from sharding.cluster.data_shards import new_sections
 from sharding.erasure import disk_check, returned_files
 from sharding.erasure.disk_check import DiskCheck
-from sharding.erasure.eraser import Eraser
-from sharding.erasure.returned_files import ReturnedFiles
 from sharding.erasure.rollback_guard import RollbackGuard
 from sharding.errors import RemoteStorageError
 from sharding.packs.transfer import LIST_PACKS, ListPacks
@@ -45,10 +43,13 @@ from tests.support import partitions
 from tests.support.disk_bytes import files_with
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.query_cluster import SCHEMA
+from tests.support.services import pause_service, paused_service
 from tests.support.spread_cluster import spread_cluster
 from tests.timesplit.offline.test_recover import EVENTUAL, query
 from timesplit.commands.export import _list_runs
 from timesplit.errors import TimesplitError
+
+pytestmark = pytest.mark.virtual_time
 
 
 @pytest.fixture(autouse=True)
@@ -59,19 +60,19 @@ def short_checks(monkeypatch):
 
 
 def pause_searches():
-    return patch.object(DiskCheck, "_check", AsyncMock())
+    return paused_service("check for missed erasures")
 
 
 def pause_rewrites():
-    return patch.object(ReturnedFiles, "_list_work", return_value=())
+    return paused_service("rewrite returned files")
 
 
-async def wait_until_settled(nodes):
-    def is_settled(node):
+async def wait_for_erasures(nodes):
+    def has_none(node):
         chains = (chain for shard in node.shards.values() for chain in shard.state.chains.values())
         return not any(chain.erasures for chain in chains)
 
-    await nodes.until(lambda: all(is_settled(one.node) for one in nodes.running), what="no erasure is left")
+    await nodes.until(lambda: all(has_none(one.node) for one in nodes.running), what="no erasure is left")
 
 
 async def change_disk(nodes, node_id, disk_id):
@@ -90,24 +91,24 @@ async def test_a_returning_disk_hides_and_removes_erased_events_but_not_later_on
         topic = await nodes.create_on("s", [[1, 2, 3]], schema=SCHEMA)
         await seal_splits(nodes, [0])
         await nodes.write("s", 10, 2_000, 2_500)
-        await nodes.until_caught_up()
+        await nodes.until_settled()
         await change_disk(nodes, 3, "empty")
         await nodes.seal(topic)
         await nodes.erase_key("s", key := nodes.rows["s"][-1]["_key"])
         await nodes.wait_until_erased("s")
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         while nodes.rows["s"][-1]["_key"] != key or nodes.rows["s"][-1]["_ts"] < 3_000:
             await nodes.write("s", 1, 3_000, 4_000)
         erased = [row["_value"] for row in nodes.rows["s"] if (0, row["_offset"]) in nodes.hidden]
         assert files_with(tmp_path / "disk-3", erased[-1])
-        with pause_searches():
+        async with pause_searches():
             await change_disk(nodes, 3, "disk-3")
             await nodes.check_queries("s")
             with pytest.raises(CallFailedError, match="erased"):
                 await nodes.node(1).shard_access.rpc.call_node(
                     3, LIST_PACKS, ListPacks(shard_of(nodes, topic).shard_id)
                 )
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         await nodes.until(lambda: not any(files_with(tmp_path, value) for value in erased))
         await nodes.check_queries("s")
         await nodes.check_views("s")
@@ -124,10 +125,10 @@ async def test_restored_packs_are_searched_but_an_ordinary_restart_searches_noth
         shutil.copytree(packs, tmp_path / "copy")
         await nodes.start(1)
         await nodes.node(1).erasures.erase("t", KEY)
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         await nodes.node(1).erasures.disk_check.step()
         wanted = {at: b"k%d" % at for at in range(100) if at % 5}
-        with pause_searches():
+        async with pause_searches():
             await nodes.stop(1)
             await nodes.start(1)
             assert not nodes.node(1).erasures.disk_check.missed
@@ -135,7 +136,7 @@ async def test_restored_packs_are_searched_but_an_ordinary_restart_searches_noth
             shutil.copytree(tmp_path / "copy", packs, dirs_exist_ok=True)
             await nodes.start(1)
             assert await read_keys(nodes[1].partition(topic)) == wanted
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         assert files_with(tmp_path / "node1", KEY) == []
         await write(nodes, topic, 100, 101)
         assert await read_keys(nodes[1].partition(topic)) == wanted | {100: KEY}
@@ -150,7 +151,7 @@ async def test_a_returning_uploaded_pack_is_not_read_before_it_is_rewritten(tmp_
         lost = {key: site.bucket.objects.pop(key) for key in remote.list_dirty(site, tmp_path)}
         await site.first.erasures.erase("t", KEY)
         await remote.wait_until_over(site)
-        with pause_rewrites():
+        async with pause_rewrites():
             assert (await remote.describe(site)).unsearched_file_count == len(lost) == 1
             site.bucket.objects |= lost
             with pytest.raises(RemoteStorageError, match="erasure"):
@@ -165,15 +166,15 @@ async def test_a_returning_uploaded_pack_is_not_read_before_it_is_rewritten(tmp_
 
 
 @pytest.mark.parametrize("erases_again", [False, True])
-async def test_a_returning_evicted_run_is_filtered_and_then_replaced(tmp_path, monkeypatch, erases_again):
+async def test_a_returning_evicted_run_is_filtered_and_then_replaced(tmp_path, erases_again):
     # A repair that runs while the object is missing would record the split as lost, and fail the queries.
-    monkeypatch.setattr("sharding.streams.runs.split_repair.SplitRepairer._lacks_source", AsyncMock(return_value=False))
+    await pause_service("split repairs")
     async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
         topic = await create_history(nodes, 2, local_retention_ms="0", segment_ms="1")
         await wait_for_storage(nodes, "remote", "uploaded")
         catalog, key = nodes.node(1).catalog, nodes.rows["s"][0]["_key"]
         name = catalog.remote.get_topic(topic.topic_id.bytes).splits[0].objects[0].key
-        with pause_rewrites():
+        async with pause_rewrites():
             content = bucket.objects.pop(name)
             await nodes.erase_key("s", key)
             await nodes.wait_until_erased("s")
@@ -199,7 +200,7 @@ async def test_a_returning_local_run_is_filtered_and_not_exported_until_it_is_re
         await nodes.create_on("s", [[1], [1]], schema=SCHEMA)
         await seal_splits(nodes, range(2))
         (path,) = tmp_path.glob("node1/topics/*/0/main*.parquet")
-        with pause_rewrites():
+        async with pause_rewrites():
             away = path.rename(tmp_path / "away")
             await nodes.erase_key("s", key := nodes.rows["s"][0]["_key"])
             await nodes.wait_until_erased("s")
@@ -234,7 +235,7 @@ async def test_the_ledger_has_empty_and_interrupted_erasures_and_outlives_its_to
             await node.erasures.erase("t", key)
         command = Erase(topic.topic_id.bytes, 0, Erasure.of(b"k1", bytes(16)))
         await node.shard_access.submit(shard_of(nodes, topic).shard_id, command)
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         entries = await node.erasures.read_ledger("t")
         assert [one.end_offsets for one in entries] == [(3,)] * 3
         assert entries[0].salt == entries[1].salt
@@ -266,7 +267,7 @@ async def test_many_reopened_erasures_end_in_turns_and_spare_later_and_buffered_
         assert (await nodes.node(1).erasures.erase("t", b"k1")).is_ledger_full
         wanted = {2: b"k2", 3: b"k3", 4: b"k4", 5: KEY, 6: b"k6"}
         assert await read_keys(nodes[1].partition(topic)) == wanted
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         assert await read_keys(nodes[1].partition(topic)) == wanted
     finally:
         await nodes.close()
@@ -341,12 +342,12 @@ async def test_an_erasure_spares_new_records_at_the_offsets_that_an_old_log_reus
         await nodes.node(1).erasures.disk_check.close()
         await nodes.node(1).erasures.import_ledger("t", [LedgerEntry.of(Erasure.of(KEY, bytes(16)), 1, [100])])
         wanted = {1: b"k1", 2: b"k2", 3: b"k3", 4: b"k4", 5: KEY}
-        with pause_searches():
+        async with pause_searches():
             await nodes.stop(1)
             await nodes.start(1)
             await write(nodes, topic, 3, 6)
             assert await read_keys(nodes[1].partition(topic)) == wanted
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         assert await read_keys(nodes[1].partition(topic)) == wanted
         assert [one.end_offsets for one in await nodes.node(1).erasures.read_ledger("t")] == [(3,)]
 
@@ -361,7 +362,7 @@ async def test_an_unsearched_leader_gives_no_erased_records_to_a_new_replica(tmp
         await partitions.append(nodes[1].partition(topic), [Record(0, 1, KEY, b"")], now_ms=nodes.node(1).now_ms())
         node, shard_id = nodes.node(1), shard_of(nodes, topic).shard_id
         shard, check = node.shards[shard_id], node.erasures.disk_check
-        with pause_searches(), patch.object(DiskCheck, "_advance"), patch.object(Eraser, "run_pass"):
+        async with pause_searches(), paused_service("erase"):
             await node.erasures.import_ledger("t", [LedgerEntry.of(Erasure.of(KEY, bytes(16)), 1, [1])])
             await node.shard_access.catalog_barrier()
             check._is_new_disk = False
@@ -379,7 +380,7 @@ async def test_an_unsearched_leader_gives_no_erased_records_to_a_new_replica(tmp
                 await node.shard_access.catalog_barrier()
             assert len(shard.group.configuration.peers) == 1
         await nodes.until(lambda: len(shard.group.configuration.voters) == 2)
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         assert files_with(tmp_path, KEY) == []
 
 
@@ -387,9 +388,9 @@ async def test_a_replica_that_may_lag_does_not_report_an_earlier_erasure_of_a_ke
     async with spread_cluster(tmp_path, 1) as nodes:
         topic, erasures = await nodes.create_on("t", [[1]]), nodes.node(1).erasures
         await erasures.erase("t", KEY)
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         group = nodes.node(1).shards[shard_of(nodes, topic).shard_id].group
-        with patch.object(Eraser, "run_pass"):
+        async with paused_service("erase"):
             await erasures.erase("t", b"other")
             assert [one.is_over for one in await erasures.list_erasures("t")] == [False, True]
             await anyio.sleep(0.002)  # The loop's clock may count only milliseconds.
@@ -416,7 +417,7 @@ async def test_a_read_only_node_filters_the_events_of_remote_partitions_in_its_r
         await seal_splits(nodes, [0])
         ledger = nodes.node(1).catalog.change_ledger(topic.topic_id.bytes)
         ledger.add([LedgerEntry.of(Erasure.of(b"k0", bytes(16)), 1, [1_000, 1_000])])
-        with pause_rewrites():
+        async with pause_rewrites():
             await nodes.node(1).erasures.restrictions.start()
             assert {*await query(nodes.node(1), EVENTUAL, "s")} == {1, 2}
 
@@ -445,7 +446,7 @@ async def test_a_shard_that_went_back_accepts_no_record_until_the_ledger_is_cut(
         may_cut.set()
         await nodes.until(lambda: not nodes[1].partition(topic).shard.may_reuse_offsets)
         await write(nodes, topic, 5, 6)
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         assert await read_keys(nodes[1].partition(topic)) == {1: b"k1", 2: KEY}
         assert [one.end_offsets for one in await nodes.node(1).erasures.read_ledger("t")] == [(2,)]
     finally:
@@ -465,12 +466,13 @@ async def test_a_replica_hides_and_removes_the_erased_records_of_a_snapshot(tmp_
         await nodes.until(lambda: shard.group.segments()[0][0] > 20)
         # Only the leader's files have missed this erasure.
         await leader.node.erasures.import_ledger("t", [LedgerEntry.of(Erasure.of(KEY, bytes(16)), 1, [150])])
-        with pause_searches(), patch.object(DiskCheck, "_find_missed"):
-            await nodes.start(3)
+        async with pause_searches():
+            with patch.object(DiskCheck, "_find_missed"):
+                await nodes.start(3)
             replica = nodes.node(3).shards[shard.shard_id]
             await nodes.until(lambda: replica.applied >= shard.applied)
             assert [one.end_offset for one in replica.state.chains[topic.topic_id.bytes, 0].erasures] == [150]
-        await wait_until_settled(nodes)
+        await wait_for_erasures(nodes)
         assert files_with(tmp_path, KEY) == []
     finally:
         await nodes.close()

@@ -3,6 +3,8 @@
 from pathlib import Path
 from uuid import uuid4
 
+import pytest
+
 from oscompat.folders import find_paths
 from sharding.files.registry import Reservation
 from sharding.files.temporary_packs import TemporaryPacks
@@ -11,6 +13,8 @@ from tests.sharding.streams.test_streams import CONFIGS, Workload, query_events
 from tests.support.fake_clock import FakeClock
 from tests.support.file_collection import collect_files
 from tests.support.time_node import time_node
+
+pytestmark = pytest.mark.virtual_time
 
 
 def create_files(folder: Path, *names: str) -> list[Path]:

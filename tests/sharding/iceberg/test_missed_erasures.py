@@ -10,6 +10,7 @@ from tests.support.iceberg_nodes import (
     list_operations,
     read_rows,
 )
+from tests.support.services import pause_service
 
 
 @pytest.mark.parametrize("is_merged", [False, True])
@@ -20,7 +21,7 @@ async def test_a_run_that_missed_an_erasure_leaves_the_table_until_it_is_rewritt
         await nodes.update()
         first, node = [*nodes.rows["s"]], nodes.node(1)
         await nodes.add_splits()
-        await node.erasures.eraser.close()
+        await pause_service("erase")
         entry = LedgerEntry.of(Erasure.of(key := first[0]["_key"], bytes(16)), 0, [1_000] * 8)
         await node.remote.storage.submit(RecordErasures(nodes.topic_id, (entry,), ("0.1",)))
         await (updater := await nodes.make_updater()).update()

@@ -22,6 +22,9 @@ from tests.support.partitions import append
 from tests.support.time_node import time_node
 from tests.support.time_nodes import SCHEMA
 
+pytestmark = pytest.mark.virtual_time
+
+
 DAY_MS = 86_400_000
 ROOMY, SHORT, FULL = (DiskSpace(1000, free) for free in (900, 150, 50))
 

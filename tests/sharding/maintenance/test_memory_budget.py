@@ -28,6 +28,9 @@ from tests.support.partitions import append, read_records
 from tests.support.stream_cluster import VALUE, stream_cluster
 from tests.support.time_node import TimeNode, time_node, value_of
 
+pytestmark = pytest.mark.virtual_time
+
+
 LIMIT_BYTES = 100_000
 ROOMY, SHORT, TIGHT, FULL, SPENT = (int(share * LIMIT_BYTES) for share in (0.1, 0.5, 0.6, 0.78, 0.9))
 
@@ -296,7 +299,6 @@ async def test_held_events_are_sealed_once_final_although_no_tick_is_emitted(tmp
         await one.node.until(lambda: not local.live.partitions[0].event_count, what="the second seal")
 
 
-@pytest.mark.virtual_time
 async def test_a_follower_that_is_short_of_memory_has_the_leader_cut_and_restricts_no_writer(tmp_path):
     async with stream_cluster(tmp_path, 2) as cluster:
         leader = cluster.leader("t")
@@ -307,7 +309,6 @@ async def test_a_follower_that_is_short_of_memory_has_the_leader_cut_and_restric
         await cluster.append_once("t", VALUE, index=0)
 
 
-@pytest.mark.virtual_time
 async def test_a_partition_that_waits_behind_a_throttled_one_does_not_become_idle(tmp_path):
     async with stream_cluster(tmp_path, 1) as cluster:
         usage = Mock(return_value=600)

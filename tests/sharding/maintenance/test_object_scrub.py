@@ -21,6 +21,8 @@ from tests.sharding.streams.runs.test_tiering import short_pauses as short_run_p
 from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.spread_cluster import SpreadCluster, spread_cluster
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture(autouse=True)
 def short_scrub_pauses(monkeypatch):

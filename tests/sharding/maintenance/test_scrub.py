@@ -26,6 +26,9 @@ from tests.sharding.packs.test_packer_on_nodes import PackingCluster, first_log_
 from tests.support.node_cluster import NodeInstance
 from tests.support.partitions import all_records, append
 
+pytestmark = pytest.mark.virtual_time
+
+
 COUNT = 70
 
 
@@ -51,7 +54,7 @@ async def packed_cluster(folder: Path) -> AsyncIterator[tuple[ScrubbedCluster, T
         topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=2, replication_factor=3))
         for first in range(0, COUNT, 10):
             await write(cluster, topic, first, first + 10)
-            await cluster.until_caught_up()
+            await cluster.until_settled()
         await cluster.until(
             lambda: all(first_log_offset(member, topic) > 5 for member in cluster.running),
             what="the logs are truncated",
@@ -95,7 +98,7 @@ async def scrub(member: NodeInstance) -> None:
 
 async def check_all(cluster: ScrubbedCluster, topic: Topic) -> None:
     wanted = [[*range(index, COUNT, 2)] for index in range(2)]
-    await cluster.until_caught_up()
+    await cluster.until_settled()
     for member in cluster.running:
         assert [await read_values(member, topic, index) for index in range(2)] == wanted, f"node {member.node_id}"
 
@@ -114,11 +117,12 @@ async def produce(cluster: ScrubbedCluster, stop: asyncio.Event) -> list[bytes]:
         sent.append(b"%d" % len(sent))
         await cluster.append("live", sent[-1], producer=Producer(8, 0, len(sent) - 1))
         if len(sent) % 10 == 0:
-            await cluster.until_caught_up()
+            await cluster.until_settled()
     return sent
 
 
 @pytest.mark.parametrize("replicas", [(1,), (2, 3)])
+@pytest.mark.real_time
 async def test_bit_flips_in_every_kind_of_file_are_repaired_under_load(
     tmp_path: Path, replicas: tuple[int, ...]
 ) -> None:

@@ -3,12 +3,16 @@
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 from oscompat.folders import find_paths
 from sharding.maintenance.repair import FileKind
 from sharding.maintenance.scrub import ScrubProgress
 from store.model.queries import EventsQuery
 from tests.support.node_cluster import wall_ms
 from tests.support.time_nodes import TimeNodes
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def count(nodes: TimeNodes, node_id: int) -> int:

@@ -27,7 +27,11 @@ from tests.support.live_files import list_files
 from tests.support.node_cluster import NodeInstance
 from tests.support.partitions import append
 from tests.support.polling import until_true
+from tests.support.services import pause_service
 from tests.support.time_node import TimeNode
+
+pytestmark = pytest.mark.virtual_time
+
 
 MINUTE = 60_000
 SOON = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}
@@ -138,13 +142,14 @@ async def test_query_after_compaction_returns_the_remaining_records(tmp_path: Pa
         assert [offset for _, _, offset in await query_events(node, topic, EventsQuery())] == [29]
 
 
+@pytest.mark.real_time
 async def test_read_committed_consumer_reads_up_to_an_open_transaction(tmp_path: Path) -> None:
     clock = FakeClock()
     async with packing_node(tmp_path, clock) as node:
         configs = {**SOON, "delete.retention.ms": "0"}
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t", partitions=8, configs=configs))
         partition, packer = node.node.partitions.get(topic, 0), node.node.maintenance.packer
-        await node.node.erasures.eraser.close()  # It would reset `packer.urgent`.
+        await pause_service("erase")  # It would reset `packer.urgent`.
         neighbour = next(at for at in range(1, 8) if node.node.partitions.get(topic, at).shard is partition.shard)
 
         async def delete(key: bytes, index: int = 0, producer: Producer = NO_PRODUCER) -> None:

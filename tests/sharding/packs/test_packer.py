@@ -6,6 +6,7 @@ import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import anyio
 import anyio.to_thread
@@ -34,9 +35,13 @@ from tests.support.environments import merge_in_thread, pack_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.live_files import list_files, read_files
 from tests.support.partitions import all_records, append
+from tests.support.services import pause_service
 from tests.support.tiers import sampled
 from tests.support.time_node import TimeNode, time_node
 from timesplit.offline.check import check_directory
+
+pytestmark = pytest.mark.virtual_time
+
 
 SETTINGS = PackingSettings(folder=Path(), log_bytes_max=100, log_keep_bytes=40, job_bytes_max=30)
 
@@ -106,6 +111,7 @@ async def check_partitions(node: TimeNode, topic: Topic, workload: Workload) -> 
         assert (latest.offset, latest.timestamp_ms) == next(row for row in wanted if row[1] == greatest_ms)
 
 
+@pytest.mark.real_time
 async def test_packing_looks_up_topics_only_on_the_event_loop(tmp_path, monkeypatch):
     """A lookup in a thread would race with the start of the node, which creates the same live indexes."""
     async with packing_node(tmp_path, FakeClock()) as node:
@@ -142,6 +148,7 @@ async def test_a_search_by_time_fails_at_a_lost_compacted_pack_that_the_log_stil
 
 
 @pytest.mark.parametrize("seed", sampled(range(3), quick_count=1))
+@pytest.mark.real_time
 async def test_truncated_records_can_be_fetched_sealed_and_viewed(tmp_path: Path, seed: int) -> None:
     clock, workload = FakeClock(), Workload(seed)
     async with packing_node(tmp_path, clock) as node:
@@ -245,7 +252,7 @@ async def test_packing_is_hurried_when_the_log_grows_faster_than_it_is_packed(tm
 async def fill_log(node: TimeNode, clock: FakeClock, count: int) -> tuple[Packer, Shard]:
     """Fill a log that is packed only when the test requests it."""
     packer = node.node.maintenance.packer
-    packer._task.cancel()
+    await pause_service("pack logs")
     topic = await node.node.topic_admin.create_topic(NewTopic(name="t"))
     await write(node, node.node.partitions.get(topic, 0), clock, count)
     return packer, next(one for one in node.node.shards.values() if one.state.chains)
@@ -402,7 +409,7 @@ async def test_packing_deletes_no_segments_if_the_log_was_replaced_meanwhile(tmp
         return written
 
     async with packing_node(tmp_path, clock, replace_meanwhile) as node:
-        node.node.maintenance.packer._task.cancel()
+        await pause_service("pack logs")
         await workload.append(node, await node.create(**CONFIGS), 90)
         shard = next(one for one in node.node.shards.values() if one.state.chains)
         (chain,) = shard.state.chains.values()
@@ -412,6 +419,18 @@ async def test_packing_deletes_no_segments_if_the_log_was_replaced_meanwhile(tmp
         is_replaced = False
         assert await node.node.maintenance.packer.pack_if_due(shard)
         assert chain.index.first_offset > 0
+
+
+async def test_a_segment_that_ends_with_the_last_applied_entry_is_not_packed_again_and_again(tmp_path):
+    clock = FakeClock()
+    async with packing_node(tmp_path, clock) as node:
+        packer, shard = await fill_log(node, clock, 120)
+        second = shard.group.segments()[1][0]
+        # A follower's log is ahead of its applied index until it learns of the commit.
+        for applied, is_due in (second - 1, False), (second, True), (second, False):
+            with patch.object(type(shard.group), "applied", applied):
+                assert await packer.pack_if_due(shard) == is_due
+        assert shard.group.segments()[0][0] == second
 
 
 async def test_log_replaced_during_a_retention_check_is_packed_by_its_new_segments(

@@ -21,6 +21,9 @@ from tests.support.environments import pack_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.node_cluster import NodeCluster, NodeInstance
 
+pytestmark = pytest.mark.virtual_time
+
+
 VALUE_BYTES = 3_000
 
 
@@ -80,6 +83,7 @@ def first_log_offset(member: NodeInstance, topic: Topic) -> int:
 
 
 @pytest.mark.system
+@pytest.mark.real_time
 async def test_returning_and_new_nodes_receive_all_earlier_records(tmp_path: Path) -> None:
     cluster = PackingCluster(folder=tmp_path)
     try:
@@ -242,7 +246,7 @@ async def test_packs_of_a_compacted_topic_are_never_mixed_from_several_replicas(
                 await partitions.append(leader.partition(topic), [row], now_ms=cluster.wall.now_ms())
                 if number % 25 == 24:
                     # A replica that fell behind the log would get copies of the leader's packs.
-                    await cluster.until_caught_up()
+                    await cluster.until_settled()
 
         await write_keys(0, 300)
         cluster.wall.advance(200_000)

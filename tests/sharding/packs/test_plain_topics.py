@@ -17,6 +17,9 @@ from tests.support.partitions import append
 from tests.support.tiers import sampled
 from tests.support.time_node import TimeNode, time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 HOUR_MS = 3_600_000
 
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from unittest.mock import patch
 
 import numpy as np
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -13,6 +14,9 @@ from store.model.events import Record
 from tests.sharding.packs.test_packer import packing_node
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append
+
+pytestmark = pytest.mark.virtual_time
+
 
 Piece = tuple[int, int]
 """The newest timestamp and the size in bytes."""

@@ -32,6 +32,9 @@ from tests.support.query_cluster import SCHEMA, QueryCluster, collect, query_clu
 from tests.support.registry_fixtures import avro
 from tests.support.time_nodes import DEADLINE_S
 
+pytestmark = pytest.mark.virtual_time
+
+
 EVERYTHING = EventsQuery(columns=["_ts", "_partition", "_offset", "_value", "n"])
 QUERIES = [
     EVERYTHING,
@@ -166,7 +169,7 @@ async def test_a_survivor_whose_log_lacks_the_last_tick_serves_sealed_history(tm
         topic = await nodes.create_on("s", [[1, 2, 3]], schema=SCHEMA)
         await nodes.write("s", 50, 1_000, 2_000)
         await nodes.until(lambda: len(nodes.replicas(nodes.node(1).catalog.find_topic("s").shards[0])) == 3)
-        await nodes.until_caught_up()
+        await nodes.until_settled()
         survivor = max({1, 2, 3} - {(await nodes.wait_for_leader(topic)).node_id})
         drop_raft_messages(nodes, survivor, nodes.node(1).catalog.find_topic("s").shards[0])
         await nodes.write("s", 50, 1_000, 2_000)
@@ -195,7 +198,7 @@ async def test_a_token_from_runs_that_are_ahead_of_the_log_repeats_and_skips_no_
     async with query_cluster(tmp_path, 3) as nodes:
         topic = await nodes.create_on("s", [[1, 2, 3]], schema=SCHEMA)
         await nodes.write("s", 5, 1_000, 2_000)
-        await nodes.until_caught_up()
+        await nodes.until_settled()
         leader = await nodes.wait_for_leader(topic)
         stale = max({1, 2, 3} - {leader.node_id})
         drop_raft_messages(nodes, stale, nodes.node(1).catalog.find_topic("s").shards[0])
@@ -252,6 +255,7 @@ def test_a_token_covers_runs_that_are_ahead_of_the_log_but_no_event_that_they_la
     assert cover_sealed([3, 12, 2], last, span) == expected
 
 
+@pytest.mark.real_time
 async def test_a_cancelled_query_stops_on_the_node_that_serves_it(tmp_path, monkeypatch):
     has_started, has_stopped, is_test_over = Event(), Event(), Event()
 

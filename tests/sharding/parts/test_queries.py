@@ -25,6 +25,9 @@ from tests.support.node_cluster import wall_ms
 from tests.support.query_cluster import SCHEMA, collect, query_cluster, read_in_parts
 from tests.support.transactions import TransactionalProducer
 
+pytestmark = pytest.mark.virtual_time
+
+
 RECORD = ["_ts", "_partition", "_offset", "_key", "_value"]
 MIDDLE = TimeRange(first_ms=1_500, end_ms=3_300)
 EVERYTHING = EventsQuery(columns=RECORD)
@@ -178,7 +181,7 @@ async def test_a_node_without_a_replica_queries_a_stream_as_a_whole_and_in_parts
         assert not await nodes.stream(4, "s").wait_for_tick(99, 0)
         tick = await nodes.stream((await nodes.wait_for_leader(topic)).node_id, "s").tick(3_200)
         assert await nodes.stream(4, "s").wait_for_tick(tick.number - 1, 60)
-        await nodes.until_caught_up()
+        await nodes.until_settled()
         await nodes.until(lambda: len(nodes.history(1, "s").splits) == len(nodes.history(2, "s").splits) == 2)
         replica, other = nodes.stream(1, "s"), nodes.stream(4, "s")
         assert [one[:2] for one in await other.ticks(0)] == [one[:2] for one in await replica.ticks(0)]
@@ -190,7 +193,7 @@ async def test_a_node_without_a_replica_queries_a_stream_as_a_whole_and_in_parts
             await check_records(nodes, 4, "s")
             await check_like_replica(nodes)
             as_then = await check_tokens(nodes, 4, "s")
-            await nodes.until_caught_up()
+            await nodes.until_settled()
             remote, local = (
                 [
                     replace(one, opened_ms=0, files=[*one.files], holders=[*one.holders], objects=[*one.objects])
@@ -274,7 +277,7 @@ async def test_a_sealed_topic_is_read_while_its_shards_are_on_different_nodes(tm
         moved = msgspec.structs.replace(shard, replicas=(3, 4), version=shard.version + 1)
         assert await node._follower.changes.submit(SetReplicas(moved), may_repeat=True)
         await nodes.until(lambda: [shard.shard_id in one.node.shards for one in nodes.running] == [0, 0, 1, 1])
-        await nodes.until_caught_up()
+        await nodes.until_settled()
         for node_id in (2, 3):
             await check_records(nodes, node_id, "t")
         if schema is not None:

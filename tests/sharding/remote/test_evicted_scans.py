@@ -14,6 +14,8 @@ from tests.support.fake_clock import FakeClock
 from tests.support.memory_bucket import MemoryBucket
 from timesplit.observability.readiness import collect_health_reasons
 
+pytestmark = pytest.mark.virtual_time
+
 
 async def fill(node, topic, workload):
     for _ in range(20):

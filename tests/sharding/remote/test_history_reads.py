@@ -1,9 +1,13 @@
 """Reads of evicted offsets on a node whose catalog changes meanwhile."""
 
+import pytest
+
 from sharding.shards.history_reads import HistoryReader
 from store.packs.directory import PackHistory
 from store.records.batches import read_header
 from tests.sharding.remote.pack_sites import EVICTED, pack_site, short_pauses  # noqa: F401 - a fixture
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_a_catalog_that_catches_up_during_a_read_causes_no_gap(tmp_path):

@@ -8,8 +8,11 @@ from sharding.errors import MissingObjectError, RemoteStorageError
 from sharding.remote import journal_writer
 from sharding.remote.journal_reader import read_journal
 from tests.support.memory_bucket import MemoryBucket
+from tests.support.services import pause_service, resume_service
 
 from .test_objects import short_pauses, site  # noqa: F401 - a fixture
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def list_packs(one, bucket):
@@ -18,7 +21,7 @@ async def list_packs(one, bucket):
 
 async def test_an_entry_has_only_the_changes_and_a_marker_alone_causes_none(tmp_path):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()  # The test takes the janitor's steps.
+        await pause_service("object store maintenance")  # The test takes the janitor's steps.
         keys = [(await one.upload()).key for _ in range(40)]
         await one.remote.janitor.step()
         large = bucket.keys("/journal/")[-1]
@@ -37,6 +40,7 @@ async def test_an_entry_has_only_the_changes_and_a_marker_alone_causes_none(tmp_
             bucket.objects = {key: value for key, value in bucket.objects.items() if value is not None}
             with pytest.raises(MissingObjectError, match=large):
                 await read_journal(bucket, "c")
+    resume_service("object store maintenance")
     async with site(tmp_path, bucket, seed=1) as one:
         await one.until(lambda: entries[-1] not in bucket.objects)
         assert await list_packs(one, bucket) == keys
@@ -45,7 +49,7 @@ async def test_an_entry_has_only_the_changes_and_a_marker_alone_causes_none(tmp_
 async def test_snapshots_bound_the_number_of_entries(tmp_path, monkeypatch):
     monkeypatch.setattr(journal_writer, "GENERATION_BYTES_MIN", 3 * journal_writer.REQUEST_BYTES)
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         for number in range(10):
             await one.node.topic_admin.create_topic(NewTopic(name=f"u{number}"))
             if number:
@@ -62,7 +66,7 @@ async def test_a_failed_entry_is_repeated_and_no_purge_ends_before_it(tmp_path):
             raise RemoteStorageError("down")
 
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         bucket.before, keys = fail, [(await one.upload()).key]
         await one.storage.submit(ExpediteDeletions(one.topic_id))
         await one.remote.janitor.step()
@@ -76,12 +80,13 @@ async def test_a_failed_entry_is_repeated_and_no_purge_ends_before_it(tmp_path):
 @pytest.mark.parametrize("kinds", [["read"], ["delete"], ["read", "delete"]])
 async def test_a_denied_entry_of_an_earlier_leader_delays_nothing(tmp_path, kinds):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         await one.remote.janitor.step()
         keys = [(await one.upload()).key]
         await one.remote.janitor.step()
     old = bucket.keys("/journal/")
     bucket.denied = {(kind, old[0]) for kind in kinds}
+    resume_service("object store maintenance")
     async with site(tmp_path, bucket, seed=1) as one:
         await one.storage.submit(ExpediteDeletions(one.topic_id))
         await one.until(lambda: one.storage.records.get_purges(one.topic_id).finished)
@@ -95,18 +100,19 @@ async def test_a_node_that_may_read_nothing_keeps_the_journal(tmp_path):
             raise RemoteStorageError("denied", is_rejected=True)
 
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         await one.remote.janitor.step()
     old, bucket.before = bucket.keys("/journal/"), deny
+    resume_service("object store maintenance")
     async with site(tmp_path, bucket, seed=1) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         await one.remote.janitor.step()
         assert bucket.keys("/journal/") == old
 
 
 async def test_a_new_generation_follows_an_entry_that_cannot_be_written(tmp_path):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         await one.remote.janitor.step()
         generation, _, number = bucket.keys("/journal/")[-1].rpartition("/")
         bucket.denied.add(("put", f"{generation}/{int(number) + 1:06}"))
@@ -121,7 +127,7 @@ async def test_a_new_generation_follows_an_entry_that_cannot_be_written(tmp_path
 
 async def test_an_object_that_is_retired_during_a_flush_is_deleted_only_after_the_next(tmp_path, monkeypatch):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         key, delete, named = (await one.upload()).key, bucket.delete, []
 
         async def record_and_delete(deleted):
@@ -138,7 +144,7 @@ async def test_an_object_that_is_retired_during_a_flush_is_deleted_only_after_th
 
 async def test_a_reader_starts_again_if_a_running_cluster_replaces_the_generation(tmp_path):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         key = (await one.upload()).key
         await one.remote.janitor.step()
 

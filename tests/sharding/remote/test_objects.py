@@ -9,8 +9,8 @@ import pytest
 from raft.formats import Release
 from sharding.api.topics import NewTopic
 from sharding.cluster.catalog_commands import SetConfig
-from sharding.cluster.remote_catalog import DELETION_DELAY_MS, Marker, ObjectState, RemoteCatalog, RemotePack
-from sharding.cluster.remote_commands import ExpediteDeletions, ReplacePacks, ReportConflict, SetMarker
+from sharding.cluster.remote_catalog import DELETION_DELAY_MS, ObjectState, RemoteCatalog, RemotePack
+from sharding.cluster.remote_commands import ExpediteDeletions, ReplacePacks, ReportConflict
 from sharding.errors import InvalidConfigError, InvalidRequestError, MissingObjectError, RemoteStorageError
 from sharding.remote import guarded_bucket, janitor, storage, uploads
 from sharding.remote.uploads import UploadRejectedError
@@ -18,6 +18,10 @@ from store.errors import DamagedRunError
 from tests.support import node_cluster as cluster_support
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.node_cluster import FORMAT_6, NodeCluster, node_cluster
+from tests.support.services import pause_service
+
+pytestmark = pytest.mark.virtual_time
+
 
 TIERED = {"remote.storage.enable": "true"}
 
@@ -36,11 +40,6 @@ class Site:
         self.topic_id = self.node.topics.get("t").topic_id.bytes
         self.path = cluster.folder / "file"
         self.path.write_bytes(b"content")
-
-    async def stop_background_work(self):
-        await self.remote.close()
-        # A cancelled task's last command may still be in the log. This one follows it and changes nothing.
-        await self.storage.submit(SetMarker(Marker(0, ""), 0))
 
     async def upload(self, sha256=None):
         async with self.remote.uploader.begin(self.topic_id, ["a.pack"], 7) as upload:
@@ -159,7 +158,7 @@ async def test_the_sweep_deletes_only_unknown_objects_of_topics_and_reports_miss
 async def test_an_unknown_object_that_cannot_be_deleted_delays_only_the_purge_of_its_topic(tmp_path, monkeypatch):
     monkeypatch.setattr(janitor, "DENIED_RETRY_S", 0)
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         await one.node.topic_admin.create_topic(NewTopic(name="u", configs=TIERED))
         records, topic_ids = one.storage.records, [one.topic_id, one.node.catalog.find_topic("u").topic_id]
         lost = await one.upload()
@@ -179,7 +178,7 @@ async def test_an_unknown_object_that_cannot_be_deleted_delays_only_the_purge_of
 
 async def test_a_marker_that_cannot_be_deleted_does_not_keep_later_ones(tmp_path, caplog):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         await one.remote.ownership.write_marker()
         locked = bucket.keys("/markers/")[-1]
         bucket.denied.add(("delete", locked))
@@ -191,7 +190,7 @@ async def test_a_marker_that_cannot_be_deleted_does_not_keep_later_ones(tmp_path
 
 async def test_many_locked_objects_cause_few_requests_and_keep_no_other_for_ever(tmp_path):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         locked = [f"locked/{number}" for number in range(2 * storage.REJECTIONS_MAX)]
         bucket.denied, bucket.requests = {("delete", key) for key in locked}, []
         assert await one.storage.delete_each(locked) == []
@@ -267,7 +266,6 @@ async def test_settings_that_conflict_with_remote_storage_are_rejected(tmp_path,
             await one.node.topic_admin.set_topic_configs("t", changes)
 
 
-@pytest.mark.virtual_time
 async def test_remote_storage_needs_a_bucket():
     cluster = NodeCluster(1)
     await cluster.start(1)
@@ -276,7 +274,6 @@ async def test_remote_storage_needs_a_bucket():
     await cluster.close()
 
 
-@pytest.mark.virtual_time
 async def test_a_setting_that_an_early_release_ignored_causes_no_command_before_the_upgrade():
     async with node_cluster(1, release=FORMAT_6, remote=MemoryBucket().settings()) as cluster:
         node = cluster.node(1)
@@ -291,7 +288,7 @@ async def test_before_format_8_an_adoption_with_unknown_objects_needs_the_reques
     monkeypatch.setattr(cluster_support, "CURRENT_RELEASE", Release("format 7", FORMAT_6.lowest, 7))
     async with site(tmp_path, bucket := MemoryBucket()) as one:
         await one.until_evictable(stored := await one.upload())
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         await one.storage.submit(ReportConflict(one.storage.records.marker, "9-f"))
         bucket.objects[stored.key + "2"] = b"x"
         with pytest.raises(InvalidRequestError, match="--delete-unknown"):
@@ -305,7 +302,7 @@ async def test_before_format_8_an_adoption_with_unknown_objects_needs_the_reques
 
 async def test_old_versions_of_known_and_unknown_objects_are_reported_after_versioning_is_suspended(tmp_path):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.stop_background_work()
+        await pause_service("object store maintenance")
         bucket.is_versioned = True
         old = (await one.upload()).key
         bucket.objects[old + "2"], bucket.is_versioned = b"x", False

@@ -1,5 +1,6 @@
 """Packs in the object store: what is uploaded, evicted and retired, and what replicas keep."""
 
+import asyncio
 from itertools import pairwise
 
 import pytest
@@ -25,12 +26,17 @@ from tests.sharding.remote.pack_sites import (  # noqa: F401 - one is a fixture
 )
 from tests.support.memory_bucket import KINDS
 from tests.support.partitions import append
+from tests.support.services import pause_service
 from tests.support.transactions import TransactionalProducer, committed_records
+
+pytestmark = pytest.mark.virtual_time
+
 
 HOUR_MS = 3_600_000
 DISABLED = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 
 
+@pytest.mark.real_time
 async def test_evicted_records_are_found_by_offset_and_time_and_an_outage_is_an_error(tmp_path):
     async with pack_site(tmp_path, TIERED) as site:
         first_ms = site.wall.now_ms()
@@ -106,8 +112,12 @@ async def test_an_open_transaction_stays_local_and_an_aborted_one_stays_hidden(t
         await producer.init()
         await site.write(0, 5)
         await producer.write(topic, 0, site[1].rows(b"aborted"), site.wall.now_ms())
-        await site.write(5, 100)
+        site.wall.advance(10)
+        # A pack that contains the open transaction would not be uploaded at all.
         await site.until(lambda: site.partition.local_start == 5)
+        await site.write(5, 100)
+        await site.until_packed()
+        await asyncio.sleep(0.2)
         assert site.partition.uploaded_end == 5
         await producer.end(is_commit=False)
         await site.until_evicted(102)
@@ -116,7 +126,7 @@ async def test_an_open_transaction_stays_local_and_an_aborted_one_stays_hidden(t
 
 async def test_an_upload_omits_the_records_of_an_open_erasure(tmp_path):
     async with pack_site(tmp_path, TIERED) as site:
-        await site.first.erasures.eraser.close()
+        await pause_service("erase")
         secret = make_value(-1_000)
         await append(site.partition, [Record(0, site.wall.now_ms(), b"key", secret)], now_ms=site.wall.now_ms())
         await site.write(1, 100)

@@ -12,6 +12,8 @@ from tests.support.memory_bucket import MemoryBucket
 from .test_monitor import create_topic_with_object, run_nodes
 from .test_objects import short_pauses, site  # noqa: F401 - a fixture
 
+pytestmark = pytest.mark.virtual_time
+
 
 def take_counts(bucket):
     """Return the requests since the last call, by folder and kind."""
@@ -19,7 +21,6 @@ def take_counts(bucket):
     return Counter(f"{key.split('/')[1]} {kind}" for kind, key in requests)
 
 
-@pytest.mark.virtual_time
 async def test_an_idle_minute_costs_one_probe_and_one_marker():
     async with run_nodes(bucket := MemoryBucket(), probe_ms=2_000, marker_ms=2_000) as cluster:
         await create_topic_with_object(cluster, bucket)

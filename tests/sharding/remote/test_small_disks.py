@@ -25,6 +25,9 @@ from tests.sharding.remote.test_packs import measured_disks
 from tests.support.environments import merge_in_thread, pack_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_bucket import MemoryBucket
+from tests.support.services import pause_service, resume_service
+
+pytestmark = pytest.mark.virtual_time
 
 
 def watch_jobs(site, before_job):
@@ -39,7 +42,7 @@ def watch_jobs(site, before_job):
 
 
 async def write_small_packs(site):
-    await site.first.erasures.eraser.close()
+    await pause_service("erase")
     site.first.maintenance.packer.urgent.add(shard := site.partition.shard)
     for first in range(0, 100, 10):
         await site.write(first, first + 10)
@@ -101,7 +104,7 @@ async def test_a_seal_keeps_its_space_from_new_records_and_from_packing(tmp_path
     remote = MemoryBucket().settings()
     async with packing_node(tmp_path, clock, budget=budget, remote=remote, run_merge=merge_later) as node:
         disk, packer = node.node.maintenance.disk, node.node.maintenance.packer
-        packer._task.cancel()
+        await pause_service("pack logs")
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t", configs={**TIERED, "runs.enabled": "true"}))
         await write(node, partition := node.node.partitions.get(topic, 0), clock, 180)
         sealing = asyncio.ensure_future(node.seal(topic))
@@ -168,13 +171,13 @@ async def test_shards_are_packed_in_turn_and_in_jobs_that_fit_the_disk(tmp_path)
     clock, jobs = FakeClock(), []
     async with packing_node(tmp_path, clock, recording_runner(jobs)) as node:
         packer = node.node.maintenance.packer
-        packer._task.cancel()
+        await pause_service("pack logs")
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t", partitions=2))
         for partition in (node.node.partitions.get(topic, index) for index in range(2)):
             await write(node, partition, clock, 80)
             partition.shard.disk_allowance.job_bytes_max = 1
         packer.hurry(GIB)
-        packer._task = asyncio.ensure_future(packer._run())
+        resume_service("pack logs")
         await node.until(lambda: len(jobs) >= 4)
     assert jobs[0].folder == jobs[2].folder != jobs[1].folder == jobs[3].folder
     assert {len(job.segments) for job in jobs} == {1}

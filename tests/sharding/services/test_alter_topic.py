@@ -20,6 +20,9 @@ from tests.support.fake_clock import FakeClock
 from tests.support.node_cluster import node_cluster
 from tests.support.time_node import TimeNode, time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 CHANGES = TopicChanges(schema={"word": "as name", "n": "double", "x": None})
 
 
@@ -101,7 +104,6 @@ async def test_an_invalid_change_leaves_the_topic_unchanged(tmp_path: Path) -> N
         assert node.node.topics.get("t") == topic
 
 
-@pytest.mark.virtual_time
 async def test_declaring_attributes_of_a_result_topic_works_as_on_a_topic_without_a_schema() -> None:
     schema = '{"mean(x)": "double as mean_x", "max(x)": "double as max_x"}'
     configs = {"schema": schema, "view.enabled": "false", "schema.inferred": "true"}

@@ -16,6 +16,8 @@ from store.records.batches import encode_batch
 from tests.support.node_cluster import NodeCluster, node_cluster, wall_ms
 from tests.support.rpcs import make_rpc
 
+pytestmark = pytest.mark.virtual_time
+
 
 class ShiftedClock:
     """A clock that runs `ahead_ms` ahead of the nodes' clock."""
@@ -89,7 +91,6 @@ async def join(cluster: NodeCluster, group_id: str, protocol: str, assignment=No
     await groups.sync(group_id, joined.generation, joined.member_id, None, {joined.member_id: assignment})
 
 
-@pytest.mark.virtual_time
 async def test_abandoned_groups_never_displace_active_ones(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr("sharding.services.consumer_lag.ACTIVE_MS", 5_000)
     monkeypatch.setattr("sharding.services.consumer_lag.INACTIVE_SERIES_MAX", 2)
@@ -114,7 +115,6 @@ async def test_abandoned_groups_never_displace_active_ones(tmp_path: Path, monke
         assert [len(one.history) for [one] in histories] == [2, 2, 1, 1]
 
 
-@pytest.mark.virtual_time
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 async def test_assigned_partitions_without_a_commit_count_from_their_log_start(tmp_path: Path, protocol: str) -> None:
     async with node_cluster(1) as cluster:
@@ -133,7 +133,6 @@ async def test_assigned_partitions_without_a_commit_count_from_their_log_start(t
         ]
 
 
-@pytest.mark.virtual_time
 @pytest.mark.parametrize("assignor", ["faust", "range"])
 async def test_only_the_own_changelogs_of_a_faust_app_have_no_lag(tmp_path: Path, assignor: str) -> None:
     sources, own = ["g-orders", "other-counts-changelog"], ["g-counts-changelog", "g-__assignor-__leader"]
@@ -193,7 +192,6 @@ async def test_deleted_records_do_not_count_as_lag(tmp_path: Path) -> None:
             assert await read_lags(tracker) == {"t": ConsumerLag(*expected)}
 
 
-@pytest.mark.virtual_time
 async def test_the_lag_history_survives_a_coordinator_failover(tmp_path: Path) -> None:
     async with node_cluster(3) as cluster:
         await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1, replication_factor=3))
@@ -245,7 +243,6 @@ async def test_the_lag_history_survives_a_restart_with_a_gap_for_the_downtime(tm
             await after.close()
 
 
-@pytest.mark.virtual_time
 async def test_every_node_reports_the_lag_wherever_the_group_and_the_topic_are_stored(tmp_path: Path) -> None:
     async with node_cluster(5) as cluster:
         node = cluster.node(1)
@@ -256,7 +253,7 @@ async def test_every_node_reports_the_lag_wherever_the_group_and_the_topic_are_s
         for ts in (1_000, 5_000, 9_000):
             await cluster.append("t", b"a", b"b", ts=ts)
         await commit(cluster, "g", t=3)
-        await cluster.until_caught_up()
+        await cluster.until_settled()
         clock = ShiftedClock()
         trackers = {
             one.node_id: ConsumerLagTracker(one.node, tmp_path / "lag", now_ms=clock, rpc=one.node.shard_access.rpc)

@@ -18,7 +18,7 @@ async def create_topic(cluster: NodeCluster) -> Topic:
     topic = await cluster.node(4).topic_admin.create_topic(NewTopic(name="t", replicas=[[1, 2, 3], [2, 3, 1]]))
     for ts in (1_000, 2_000, 3_000):
         await cluster.append("t", b"a", index=1, ts=ts)
-    await cluster.until_caught_up()
+    await cluster.until_settled()
     return topic
 
 

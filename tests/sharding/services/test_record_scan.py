@@ -1,10 +1,14 @@
 """A scan has the records that queries or consumers alone would miss."""
 
+import pytest
+
 from store.model.events import Record
 from tests.sharding.packs.test_packer import packing_node
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append
 from tests.support.transactions import TransactionalProducer
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_a_scan_reads_runs_below_the_log_start_and_open_transactions(tmp_path):

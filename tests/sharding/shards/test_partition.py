@@ -26,6 +26,8 @@ from tests.support.node_cluster import NodeInstance, opened_node
 from tests.support.partitions import all_records, checked
 from tests.support.tiers import example_count
 
+pytestmark = pytest.mark.virtual_time
+
 
 def get_partition(member: NodeInstance) -> Partition:
     found = member.partition("t")

@@ -30,6 +30,9 @@ from tests.support.fake_clock import FakeClock
 from tests.support.time_cluster import time_cluster
 from tests.support.time_node import time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 EVENTUAL, SESSION = Consistency(level=ConsistencyLevel.EVENTUAL), Consistency(level=ConsistencyLevel.SESSION)
 BOUNDED = Consistency(level=ConsistencyLevel.BOUNDED, age_ms_max=5_000)
 TOPIC = b"t" * 16

@@ -23,6 +23,9 @@ from tests.support.environments import merge_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import TimeNode, origin_of, time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 EventsByRank = dict[int, tuple[Event, bool]]
 
 

@@ -24,6 +24,9 @@ from tests.support.polling import until_true
 from tests.support.registry_fixtures import avro, prefix, serialized
 from tests.support.time_node import time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 SETTINGS = {name.replace("_", "."): text for name, text in CONFIGS.items()}
 
 
@@ -125,6 +128,7 @@ async def test_a_final_query_waits_for_the_schema_of_an_avro_value_that_is_also_
             await total(trades)
 
 
+@pytest.mark.real_time
 async def test_a_final_query_waits_for_each_schema_of_a_slow_registry(tmp_path):
     registry = FakeRegistry()
     registry.known = range(7, 9)

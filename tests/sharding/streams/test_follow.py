@@ -13,6 +13,8 @@ from tests.sharding.streams.test_streams import CONFIGS, Workload, collect_event
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import time_node
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.mark.parametrize("order", [Order.TIME, Order.ARRIVAL])
 @pytest.mark.parametrize("has_index", [True, False])

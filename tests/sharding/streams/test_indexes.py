@@ -18,6 +18,9 @@ from tests.sharding.streams.test_streams import CONFIGS, Workload
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import TimeNode, time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 # Keys that lie between the existing ones. Each query uses a new one.
 ABSENT_KEYS = (f"k5 or so, {number}" for number in count())
 
@@ -81,7 +84,6 @@ async def test_removing_an_attribute_removes_its_index(tmp_path: Path) -> None:
         assert topic.schema.indexes == ("x",)
 
 
-@pytest.mark.virtual_time
 async def test_indexes_become_available_when_the_last_node_is_upgraded() -> None:
     cluster = MixedCluster()
     cluster.releases[3] = Release("old", CURRENT_RELEASE.lowest, INDEXES_MIN_FORMAT - 1)

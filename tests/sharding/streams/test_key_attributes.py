@@ -28,6 +28,9 @@ from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import avro
 
+pytestmark = pytest.mark.virtual_time
+
+
 GUID = "c03ffb71-bb66-4b3f-8090-c5cbe9415d5d"
 PARTS = {"tenant": "string from _key.tenant", "trace": "string from _headers.trace-id"}
 ADA, EVE = b'{"tenant": "ada-lovelace"}', b'{"tenant": "eve"}'

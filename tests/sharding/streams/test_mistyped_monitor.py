@@ -27,6 +27,9 @@ from tests.support.query_cluster import SCHEMA, query_cluster, read_in_parts
 from tests.support.spread_cluster import spread_cluster
 from tests.support.time_node import time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 # No tick is committed, and so no event is late, unless a test seals.
 CONFIGS = {"lateness.ms": str(10**15)}
 SPANS = [ALL_TIME, *(TimeRange(first_ms=a, end_ms=b) for a, b in [(0, 10), (10, 11), (11, 17), (12, 75), (18, 70)])]
@@ -190,7 +193,7 @@ async def test_a_node_without_the_topic_counts_it_as_a_whole_and_in_parts(tmp_pa
         await nodes.write("s", 20, 1_000, 2_000)
         await nodes.seal(topic)
         await nodes.write("s", 20, 1_800, 3_000)
-        await nodes.until_caught_up()
+        await nodes.until_settled()
         valid_ms = min(
             {one["_ts"] for one in nodes.rows["s"]} - {one["_ts"] for one in nodes.rows["s"] if one["x"] is None}
         )
@@ -206,6 +209,7 @@ async def test_a_node_without_the_topic_counts_it_as_a_whole_and_in_parts(tmp_pa
 
 
 @pytest.mark.system
+@pytest.mark.real_time
 async def test_a_restored_topic_has_its_counts(tmp_path):
     async with backup_nodes(tmp_path) as nodes:
         spec = {"name": "t", "partitions": 1, "schema": {"x": "double", "n": "long"}, "configs": CONFIGS}

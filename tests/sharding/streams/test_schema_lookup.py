@@ -26,6 +26,9 @@ from tests.support.polling import until_true
 from tests.support.registry_fixtures import avro
 from tests.support.time_node import TimeNode, time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 TRADE = {"type": "record", "name": "Trade", "fields": [{"name": "quantity", "type": "long"}]}
 T0 = 1_700_000_000_000
 
@@ -206,6 +209,7 @@ async def running(
         await asyncio.gather(task, return_exceptions=True)
 
 
+@pytest.mark.real_time
 async def test_slow_registry_delays_callers_only_briefly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("WAIT_S", 0.05), ("COOLDOWN_FACTOR", 1_000), ("NOTIFY_DELAY_S", 0)):
         monkeypatch.setattr(schema_lookup, name, value)

@@ -22,6 +22,9 @@ from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append, read_records
 from tests.support.time_node import TimeNode, origin_of, time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 # For a topic with two partitions.
 KINDS = [(ViewKind.TIME, 0), (ViewKind.LATE, 0), (ViewKind.KEYED, 0), (ViewKind.KEYED, 1)]
 CONFIGS = {"lateness_ms": "50", "idle_ms": "200", "tick_ms": "10", "clock_ahead_ms": "-1"}
@@ -91,6 +94,7 @@ async def collect_events(result: EventsResult) -> list[Event]:
 
 
 @pytest.mark.parametrize("policy", ["accept", "side"])
+@pytest.mark.real_time
 async def test_views_match_the_model_across_sealing_and_restart(tmp_path: Path, policy: str) -> None:
     clock, workload = FakeClock(), Workload(1)
     async with time_node(tmp_path, clock) as node:

@@ -16,6 +16,8 @@ from tests.support.emissions import Event, emissions, emitted, view
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import time_node
 
+pytestmark = pytest.mark.virtual_time
+
 
 def late_counts(ticks: Sequence[Tick], events: Sequence[Event]) -> list[int | None]:
     return [len(part) for _, is_late, part in emitted(ticks, events) if is_late]

@@ -14,6 +14,9 @@ from tests.support.node_cluster import wall_ms
 from tests.support.time_node import origin_of
 from tests.support.time_nodes import TimeNodes, time_nodes
 
+pytestmark = pytest.mark.virtual_time
+
+
 CONFIGS = {"lateness_ms": "20", "idle_ms": "100", "tick_ms": "20"}
 
 
@@ -38,6 +41,7 @@ async def check_views(nodes: TimeNodes, topic: Topic, before: dict | None = None
     return shown
 
 
+@pytest.mark.real_time
 async def test_inserts_queries_views_and_runs_work_on_any_node_across_a_leader_failure(tmp_path: Path) -> None:
     async with time_nodes(tmp_path) as nodes:
         topic = await nodes.create(**CONFIGS)

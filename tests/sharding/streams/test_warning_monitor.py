@@ -20,6 +20,9 @@ from tests.support.stream_cluster import stream_cluster
 from tests.support.time_node import time_node
 from tests.support.transactions import TransactionalProducer
 
+pytestmark = pytest.mark.virtual_time
+
+
 SCHEMA = Schema.of({"price": "double", "qty": "long", "total": "double = price * qty"})
 GOOD, QUOTED = {"price": 1.5, "qty": 1}, {"price": "12.5", "qty": 1}
 
@@ -153,7 +156,6 @@ async def test_an_expired_record_is_no_longer_quoted(tmp_path, monkeypatch):
         assert await query(node) == []
 
 
-@pytest.mark.virtual_time
 async def test_every_replica_warns_and_stops_quoting_a_deleted_record(tmp_path):
     async with stream_cluster(tmp_path, 3) as cluster:
 

@@ -27,6 +27,8 @@ from tests.support.spread_cluster import spread_cluster
 from tests.support.sync_link import SyncLink, restart_sync
 from tests.support.synced_nodes import SCHEMA, make_destination, numbered
 
+pytestmark = pytest.mark.virtual_time
+
 
 @asynccontextmanager
 async def sealed_stream(folder, replicas=((1,),), bucket=None):
@@ -66,6 +68,7 @@ async def deliver(nodes):
 
 
 @pytest.mark.parametrize("replicas", [[[1]], [[1], [2]]], ids=["local", "spread"])
+@pytest.mark.real_time
 async def test_history_is_kept_until_it_has_arrived_in_order_and_above_the_watermark(tmp_path, monkeypatch, replicas):
     monkeypatch.setattr(sealed_history, "STEPS_MAX", 7)
     monkeypatch.setattr(sealed_history, "RECORDS_MAX", 11)

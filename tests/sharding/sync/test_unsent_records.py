@@ -2,6 +2,8 @@
 
 from contextlib import asynccontextmanager
 
+import pytest
+
 from sharding.api.topics import NewTopic
 from sharding.cluster.sync_catalog import DestinationRecord, SyncCatalog
 from sharding.maintenance.disk_messages import format_disk_full
@@ -14,6 +16,8 @@ from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append
 from tests.support.sync_link import SyncLink, restart_sync
 from tests.support.synced_nodes import make_destination
+
+pytestmark = pytest.mark.virtual_time
 
 
 @asynccontextmanager

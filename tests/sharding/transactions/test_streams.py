@@ -17,6 +17,10 @@ from tests.support.fake_clock import FakeClock
 from tests.support.time_node import TimeNode, time_node, value_of
 from tests.support.transactions import TransactionalProducer
 
+pytestmark = pytest.mark.virtual_time
+
+DELAY_MS_MAX = 40
+
 
 class TransactionWorkload:
     """A random mix of plain appends and transactions that commit or abort, with the expected events."""
@@ -68,7 +72,7 @@ class TransactionWorkload:
 
     def _times(self) -> list[int]:
         now_ms = self.node.clock.now_ms()
-        return [now_ms - self.rng.randint(0, 40) for _ in range(self.rng.choice([1, 2, 5]))]
+        return [now_ms - self.rng.randint(0, DELAY_MS_MAX) for _ in range(self.rng.choice([1, 2, 5]))]
 
 
 async def check(workload: TransactionWorkload) -> None:
@@ -97,6 +101,7 @@ async def test_only_committed_events_are_visible(tmp_path: Path, seed: int) -> N
             await node.settle(workload.topic)
             await check(workload)
             assert set(known) <= {*await query_events(node, workload.topic, EventsQuery())}
+            clock.advance(DELAY_MS_MAX + 1)  # The watermark has reached the last event, and no new one may be late.
     async with time_node(tmp_path, clock) as node:
         await node.ready(node.node.topics.get("t"))
         workload.node, workload.topic = node, node.node.topics.get("t")

@@ -10,10 +10,10 @@ from pyiceberg.exceptions import NoSuchTableError, RESTError
 from sharding.api.iceberg import TableJob
 from sharding.errors import RemoteStorageError
 from sharding.remote.storage import RemoteSettings
-from sharding.streams.runs.uploader import RunUploader
 from store.errors import JobError
 from tests.support.iceberg_nodes import iceberg_nodes, list_data_files, list_operations, read_rows
 from tests.support.s3_servers import REGION
+from tests.support.services import paused_service
 from timesplit.assembly import table_builder
 from timesplit.commands import export
 from timesplit.iceberg.catalogs import IcebergError, open_catalog
@@ -91,7 +91,7 @@ async def test_an_export_has_all_history_and_exchanges_links_for_objects(
 
     async with open_nodes(tmp_path, moto_bucket) as nodes:
         await evict_history(nodes, iceberg_enable="false")
-        with patch.object(RunUploader, "_is_uploadable", return_value=False):
+        async with paused_service("run uploads"):
             await nodes.add_splits(is_uploaded=False)
             assert await asyncio.to_thread(run_export) == (["append"], ["file"] * 2 + ["s3"] * 4)
         assert "2 of the table's files" in capsys.readouterr().err

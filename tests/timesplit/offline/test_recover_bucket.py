@@ -29,6 +29,7 @@ from tests.support.environments import merge_in_thread
 from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.object_bytes import objects_with
 from tests.support.polling import until_true
+from tests.support.services import pause_service, paused_service
 from tests.support.wired_nodes import WiredNodes
 from timesplit.assembly import remote
 from timesplit.commands import recover as recover_command
@@ -106,9 +107,6 @@ async def build_stages(stages: Stages) -> None:
             await until_uploaded(node, has_runs=has_runs)
             stages.objects[name] = dict(bucket.objects)
 
-        def hold_runs():
-            return patch.object(uploader.RunUploader, "_is_uploadable", lambda *_: False)
-
         topic_id = (await admin.create_topic(replace(STREAM, configs={**STREAM.configs, **EVICTED}))).topic_id.bytes
         for name, configs in (("local", {}), ("gone", {}), ("p", EVICTED)):
             await admin.create_topic(NewTopic(name=name, partitions=1, configs=configs))
@@ -120,7 +118,7 @@ async def build_stages(stages: Stages) -> None:
         await admin.create_topic(NewTopic(name="later", configs={"retention.ms": "12345678", **UNLIMITED_HISTORY}))
         await admin.set_topic_configs("later", dict.fromkeys(UNLIMITED_HISTORY))
         stages.schema_id = await RegistryClient(assembly).register("t-value", SCHEMA)
-        with hold_runs():
+        async with paused_service("run uploads"):
             await insert(node, "p", batch(2))
             await add_split(node, batch(2))
             await capture("packs only", has_runs=False)
@@ -134,12 +132,12 @@ async def build_stages(stages: Stages) -> None:
         await until_true(
             lambda: records.get_topic(topic_id).deletions and len(records.get_topic(plain.topic_id).packs) == 1
         )
-        await node.erasures.eraser.close()
+        await pause_service("erase")
         for name in ("t", "local"):
             await node.erasures.erase(name, b"k%d" % ERASED)
         await capture("last")
         stages.view = await read_view(node)
-        with hold_runs():
+        async with paused_service("run uploads"):
             topic = node.time.topics.get(topic_id)
             await node.time.run_merges._merge(topic, node.time.topics.get_history(topic).published)
             assert len(node.catalog.get_manifests(topic_id)) == 1
@@ -325,9 +323,8 @@ async def test_a_survivor_that_knows_a_merge_and_lacks_its_file_uses_the_uploade
 
 async def test_the_journal_gives_up_the_inputs_of_a_merge_before_they_are_deleted(stages, tmp_path):
     shutil.copytree(stages.folder / "merging", tmp_path / "node3")
-    with patch.object(uploader.RunUploader, "_is_uploadable", lambda *_: False):
-        async with running(tmp_path, stages.open("merging")) as assembly:
-            catalog = assembly.node.catalog
+    async with paused_service("run uploads"), running(tmp_path, stages.open("merging")) as assembly:
+        catalog = assembly.node.catalog
     journal = await read_journal(stages.open("merging"), catalog.remote.prefix)
     topic = journal.topics[topic_id := catalog.find_topic("t").topic_id]
     change = compare_topic(catalog, topic_id, journal, {one.key for one in topic.list_objects()}, is_snapshot=True)

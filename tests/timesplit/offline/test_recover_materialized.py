@@ -10,10 +10,10 @@ from gateway.materialized.errors import BlockedError
 from sharding.recovery.report import TopicOutcome
 from sharding.remote import janitor, pack_service
 from sharding.remote.ownership import Ownership
-from sharding.streams.runs import uploader
 from tests.support.async_tests import run_test
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.polling import until_true
+from tests.support.services import pause_service
 from tests.support.view_node import START_MS, SUMS, serve_views
 from tests.support.wired_nodes import WiredNodes
 from tests.timesplit.backups.test_materialized import ROWS, advance
@@ -86,7 +86,7 @@ async def test_no_row_is_repeated_or_changed(stages, tmp_path, names, stage, is_
 async def test_a_rebuild_continues_after_the_uploaded_rows_or_starts_again(tmp_path, monkeypatch, has_runs):
     monkeypatch.setattr(Ownership, "has_waited", True)
     if not has_runs:
-        monkeypatch.setattr(uploader.RunUploader, "_is_uploadable", lambda *_: False)
+        await pause_service("run uploads")
     for module in janitor, pack_service:
         monkeypatch.setattr(module, "POLL_S", 0.05)
         monkeypatch.setattr(module, "IDLE_POLL_S", 0.05)

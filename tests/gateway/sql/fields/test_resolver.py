@@ -28,6 +28,7 @@ from tests.support.fake_clock import FakeClock
 from tests.support.flight_listener import flight_listener
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import avro, prefix, protobuf, serialized, trade_file
+from tests.support.services import pause_service
 from tests.support.time_node import TimeNode, time_node
 from tests.support.transactions import TransactionalProducer
 
@@ -308,7 +309,7 @@ async def test_fields_see_the_events_that_attributes_see(tmp_path):
     text = 'SELECT count(*), sum(n), sum(geo.x) FROM {} WHERE n = "geo.x"'
     async with open_topics(tmp_path) as topics:
         node = topics.node.node
-        await node.erasures.eraser.close()
+        await pause_service("erase")
         for name, options in {
             "t": {"schema": Schema.of({"n": "long"})},
             "compacted": {"configs": {"cleanup.policy": "compact"}},

@@ -18,6 +18,9 @@ from store.model.queries import EventsQuery
 from tests.sharding.cluster.balancing.test_partition_manager import list_drained, wait_for_status
 from tests.support.query_cluster import SCHEMA, QueryCluster, query_cluster
 
+pytestmark = pytest.mark.virtual_time
+
+
 QUERY = EventsQuery(columns=["_ts", "_partition", "_offset", "n"])
 
 

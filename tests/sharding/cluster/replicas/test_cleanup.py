@@ -32,7 +32,7 @@ async def create_shard(cluster, replication_factor):
     """Create topic `t` with one record. Return its shard, the shard's replicas and the other nodes."""
     topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", replication_factor=replication_factor))
     await cluster.append(topic, b"0")
-    await cluster.until_caught_up()
+    await cluster.until_settled()
     catalog = cluster.node(1).catalog
     (shard_id,) = catalog.topics[topic.topic_id.bytes].shards
     await cluster.until_equal(shard_id)
@@ -41,7 +41,7 @@ async def create_shard(cluster, replication_factor):
 
 
 async def move(cluster, shard_id, *replicas):
-    await cluster.until_caught_up()
+    await cluster.until_settled()
     await cluster.running[0].node.cluster_admin.move_shard(shard_id, replicas)
     await cluster.until(lambda: get_voters(cluster, shard_id) == make_peers(*replicas), what="the shard has moved")
 

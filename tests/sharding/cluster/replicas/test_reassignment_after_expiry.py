@@ -22,6 +22,8 @@ from tests.support.node_cluster import NodeInstance, wall_ms
 from tests.support.time_node import origin_of
 from tests.support.time_nodes import SCHEMA, TimeNodes
 
+pytestmark = pytest.mark.virtual_time
+
 
 class PackingTimeNodes(TimeNodes):
     """Nodes that pack their logs and keep only about 20 KB of each."""

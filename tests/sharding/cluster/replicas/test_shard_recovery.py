@@ -22,6 +22,7 @@ from sharding.services.inserts import Inserts
 from sharding.topics.batch_builder import NewRecord
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.node_cluster import NodeCluster, node_cluster, wall_ms
+from tests.support.services import pause_service
 from timesplit.observability.readiness import collect_health_reasons, find_leaderless
 
 pytestmark = pytest.mark.virtual_time
@@ -299,8 +300,8 @@ async def test_a_shard_is_not_lost_when_the_target_of_its_move_loses_its_disk():
         await until_lost(cluster, shard_id)
 
 
-async def test_the_outdated_log_of_a_finished_move_does_not_hide_a_loss(monkeypatch):
-    monkeypatch.setattr("sharding.cluster.replicas.cleanup.CHECK_INTERVAL_S", 3_600)
+async def test_the_outdated_log_of_a_finished_move_does_not_hide_a_loss():
+    await pause_service("removed replicas")
     async with node_cluster(5, shards_per_node=1) as cluster:
         shard_id = await create(cluster, 3, 4)
         await cluster.until(lambda: len(cluster.node(1)._follower.catalog_shard.group.configuration.voters) == 3)

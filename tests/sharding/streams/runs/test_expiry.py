@@ -24,6 +24,9 @@ from tests.sharding.streams.test_streams import (
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import TimeNode, time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 SPLITS = st.lists(st.tuples(st.integers(0, 50), st.integers(0, 9), st.booleans()), max_size=8)
 
 

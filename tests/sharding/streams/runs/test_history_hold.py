@@ -16,6 +16,9 @@ from tests.support.fake_clock import FakeClock
 from tests.support.time_node import time_node
 from tests.support.time_nodes import time_nodes
 
+pytestmark = pytest.mark.virtual_time
+
+
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 AGE, SIZE = "history.retention.ms", "history.retention.bytes"
 RAISE = {"retention.ms": "30"}

@@ -19,6 +19,8 @@ from tests.support.file_collection import collect_files
 from tests.support.query_cluster import SCHEMA
 from tests.support.spread_cluster import COLUMNS, spread_cluster
 
+pytestmark = pytest.mark.virtual_time
+
 
 async def seal_splits(nodes, topic, count):
     for first_ms in range(1_000, 1_000 * count + 1, 1_000):

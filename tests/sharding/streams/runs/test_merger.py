@@ -41,6 +41,9 @@ from tests.support.live_files import list_files
 from tests.support.tiers import sampled
 from tests.support.time_node import TimeNode, time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 HOUR_MS = 3_600_000
 UNLIMITED_RETENTION = HistoryBounds(-1, -1)
 LIMITS = MergeLimits(RUN_BYTES_MAX, compute_ticks_max(6))
@@ -213,6 +216,7 @@ class CrashError(Exception):
 
 
 @pytest.mark.parametrize("seed", sampled(range(3), quick_count=1))
+@pytest.mark.real_time
 async def test_random_schedules_lose_and_duplicate_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

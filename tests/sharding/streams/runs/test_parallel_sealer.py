@@ -13,6 +13,8 @@ from tests.support.file_collection import collect_files
 from tests.support.query_cluster import SCHEMA
 from tests.support.spread_cluster import spread_cluster
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Jobs:
     """Records each seal job as (split, node), and holds it until its split's gate is set. `failing` nodes fail."""
@@ -56,6 +58,7 @@ def list_files(folder: Path, node_id):
 
 
 @pytest.mark.parametrize("replicas", [[[1], [2], [3]], [[1, 2, 3], [2, 3, 1]]], ids=["spread", "whole"])
+@pytest.mark.real_time
 async def test_later_splits_are_sealed_on_other_nodes_and_published_in_order(tmp_path, monkeypatch, replicas):
     jobs = Jobs(monkeypatch, 0, 1)
     async with spread_cluster(tmp_path, 3) as nodes:

@@ -26,6 +26,8 @@ from tests.support.fake_clock import FakeClock
 from tests.support.tiers import sampled
 from tests.support.time_node import time_node
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Merges:
     """A merge runner that can fail before a merge or hang after it."""
@@ -246,6 +248,7 @@ async def test_error_in_the_worker_is_raised_to_the_caller(tmp_path: Path) -> No
         await merge_in_process(empty_job(tmp_path), 60_000)
 
 
+@pytest.mark.real_time
 async def test_a_worker_that_takes_too_long_is_killed(tmp_path: Path) -> None:
     with pytest.raises(TimeoutError):
         await merge_in_process(empty_job(tmp_path), 1)

@@ -3,6 +3,8 @@
 import asyncio
 from unittest.mock import Mock
 
+import pytest
+
 from sharding.api.topics import NewTopic
 from sharding.maintenance.disk_messages import UsageEntry, make_advice
 from store.index.tick_emission import ViewKind
@@ -10,6 +12,8 @@ from tests.support.backup_nodes import backup_nodes
 from tests.support.environments import merge_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import time_node
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def seal(node, at_least_ms=None):
@@ -137,6 +141,7 @@ async def test_splits_with_only_ticks_are_merged_even_after_a_deletion(tmp_path)
         assert await node.read(topic, ViewKind.TICKS) == before
 
 
+@pytest.mark.real_time
 async def test_a_restore_seals_idle_ticks_as_it_loads_them(tmp_path, monkeypatch):
     monkeypatch.setattr("timesplit.backups.topic_loader.SPLIT_TICKS", 2)
     monkeypatch.setattr("timesplit.backups.topic_loader.REQUEST_TICKS_MAX", 2)

@@ -38,6 +38,9 @@ from timesplit.observability.metrics import collect_scrub_metrics
 from timesplit.observability.readiness import collect_health_reasons
 from timesplit.offline.check import check_directory
 
+pytestmark = pytest.mark.virtual_time
+
+
 EVENTUAL = Consistency(level=ConsistencyLevel.EVENTUAL)
 
 
@@ -93,6 +96,7 @@ async def check(nodes):
     await nodes.check_views("s")
 
 
+@pytest.mark.real_time
 async def test_a_merged_split_with_late_erased_and_deleted_events_is_sealed_again_exactly(tmp_path):
     async with spread_cluster(tmp_path, 2) as nodes:
         topic = await nodes.create_on("s", [[1], [2]], schema=SCHEMA)

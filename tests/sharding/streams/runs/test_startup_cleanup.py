@@ -11,6 +11,8 @@ from tests.support.file_collection import collect_files
 from tests.support.node_cluster import wall_ms
 from tests.support.time_nodes import SCHEMA, time_nodes
 
+pytestmark = pytest.mark.virtual_time
+
 
 async def create_with_event(nodes, replication_factor):
     topic = await nodes.node(1).topic_admin.create_topic(

@@ -22,6 +22,9 @@ from tests.support.query_cluster import SCHEMA, collect
 from tests.support.spread_cluster import COLUMNS, SUM, spread_cluster
 from tests.support.time_node import time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 EVENTS = EventsQuery(columns=COLUMNS)
 
 
@@ -73,6 +76,7 @@ async def wait_for_storage(nodes, *expected):
     await nodes.until(lambda: all(is_reached(one.node_id) for one in nodes.running), what=str(expected))
 
 
+@pytest.mark.real_time
 async def test_evicted_splits_give_the_same_results_also_after_a_restart_and_fail_clearly_in_an_outage(tmp_path):
     async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
         await create_history(nodes, 3)
@@ -166,6 +170,7 @@ async def test_disabling_drops_the_evicted_splits_and_retires_all_objects_during
         assert total == sum(row["n"] for row in rows)
 
 
+@pytest.mark.real_time
 async def test_queries_need_only_the_runs_that_they_cut_and_open_them_concurrently(tmp_path):
     async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
         await create_history(nodes, 4, local_retention_ms="0")
@@ -223,6 +228,8 @@ async def test_evicted_splits_are_merged_and_rewritten_within_the_disk_and_evict
         await merges.check()
         assert [one.version for one in history.published] == [2, 2]
         bucket.failing.clear()
+        # The catalog remembers the evictions of a topic only while the topic has an object.
+        await wait_for_storage(nodes, "remote", "uploaded")
         await merges.check()
         await wait_for_storage(nodes, "remote", "uploaded")
         assert [one.version for one in history.published] == [3, 2]

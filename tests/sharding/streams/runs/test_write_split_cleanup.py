@@ -1,5 +1,7 @@
 """Shards forget the write splits of published runs, and keep what retention, views and producers need."""
 
+import pytest
+
 from sharding.api.topics import NewTopic
 from sharding.cluster.format_version import FormatVersion
 from tests.sharding.streams.runs.test_expiry import append_and_seal
@@ -8,6 +10,8 @@ from tests.support.fake_clock import FakeClock
 from tests.support.query_cluster import SCHEMA
 from tests.support.spread_cluster import spread_cluster
 from tests.support.time_node import time_node
+
+pytestmark = pytest.mark.virtual_time
 
 
 def list_chains(node, topic):

@@ -16,6 +16,9 @@ from tests.support.query_cluster import SCHEMA
 from tests.support.spread_cluster import spread_cluster
 from tests.support.transactions import TransactionalProducer
 
+pytestmark = pytest.mark.virtual_time
+
+
 QUICK = {"lateness_ms": "0", "idle_ms": "100", "tick_ms": "20"}
 
 
@@ -34,6 +37,7 @@ async def wait_for_watermark(nodes, watermark_ms):
     await nodes.wait_for(is_reached, f"the watermark is at {watermark_ms}")
 
 
+@pytest.mark.real_time
 async def test_views_queries_and_erasures_equal_brute_force_although_no_node_has_two_shards(tmp_path):
     async with spread_cluster(tmp_path, 3) as nodes:
         topic = await nodes.create_on("s", [[1], [2], [3], [2]], schema=SCHEMA)

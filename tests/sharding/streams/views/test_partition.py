@@ -14,6 +14,9 @@ from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
 from tests.support.time_node import time_node
 
+pytestmark = pytest.mark.virtual_time
+
+
 T0 = 1_700_000_000_000
 BOUND = 20_000
 SMALL, LARGE = 10, 15_000

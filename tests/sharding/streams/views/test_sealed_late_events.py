@@ -2,10 +2,14 @@
 
 import random
 
+import pytest
+
 from sharding.streams.views import sealed_late_events
 from store.index.tick_emission import ViewKind
 from store.runs.ledger_pages import PageFilter
 from tests.support.time_nodes import time_nodes
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_views_stay_the_same_however_little_of_the_late_events_is_cached(tmp_path, monkeypatch):
