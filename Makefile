@@ -130,7 +130,7 @@ test-types: $(STAMPS)/dev
 system-suite: $(STAMPS)/dev $(STAMPS)/tools
 	$(PYTEST) --tier system
 
-shake: $(STAMPS)/dev $(STAMPS)/tools
+shake: $(STAMPS)/dev
 	$(BIN)/python -m tests.shake --processes $(TESTERS) $(BASE:%=--base %) $(TIMES:%=--times %) -- $(ONLY)
 
 # The tests read these variables with `get_size` of tests/support/tiers.py.

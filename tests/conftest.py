@@ -89,7 +89,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     if not inspect.iscoroutinefunction(inner):
         return
     limit = pyfuncitem.get_closest_marker("timeout")
-    deadline_s = DEADLINE_S if limit is None else limit.args[0] - 5
+    deadline_s = DEADLINE_S if limit is None else 0.95 * (limit.kwargs.get("timeout") or limit.args[0])
     is_virtual = has_virtual_time(pyfuncitem)
 
     def run(*arguments: object, **named: object) -> None:

@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 CHANGED_TIMES = 10
+NO_TESTS_CODE = 5
 TEST_FILES = ":(glob)tests/**/test_*.py"
 OPTIONS = ("-q", "-p", "tests.random_pauses", "-p", "tests.slow_node", "-p", "no:cacheprovider", "-m", "not evidence")
 
@@ -20,7 +21,9 @@ def list_changed_files(base: str | None) -> list[str]:
 
 
 def main(argv: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="make shake", description=__doc__)
+    parser = argparse.ArgumentParser(
+        usage="make shake [BASE=COMMIT] [ONLY=PATHS] [TIMES=N] [TESTERS=N]", description=__doc__
+    )
     parser.add_argument("--base", help="the commit with which files are compared")
     parser.add_argument("--times", type=int, help=f"by default {CHANGED_TIMES} for changed files, and otherwise 1")
     parser.add_argument("--processes", default="2")
@@ -48,7 +51,9 @@ def main(argv: list[str]) -> int:
     ]
     for number in range(1, times + 1):
         print(f"Round {number} of {times}:", *tests, flush=True)
-        if code := subprocess.call(command):
+        if (code := subprocess.call(command)) == NO_TESTS_CODE:
+            sys.exit("No test was selected. `make shake` leaves out the tests of `make evidence`.")
+        if code:
             return code
     return 0
 

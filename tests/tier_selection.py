@@ -42,6 +42,7 @@ SYSTEM_PATHS = [
     )
 ]
 SYSTEM_PROGRAMS = (
+    "chromium",
     "chromium-headless-shell",
     "curl",
     "ip",

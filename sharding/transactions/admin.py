@@ -139,7 +139,7 @@ class TransactionAdmin:
             TimeoutError,
         ) as error:
             raise NotLeaderError(
-                is_rejected=True, message=f"The coordinator of transactional id {ref.name!r} is not available: {error}"
+                is_rejected=True, message=f"The coordinator of transactional id {ref.name!r} has not finished: {error}"
             ) from error
 
 

@@ -17,8 +17,8 @@ from tests.support.server_process import NodeProcess
 from .guard import PageGuard
 from .sample_node import filled_node
 
-# The same engine as the full browser, without the processes of its user interface.
-CHROMIUM = "chromium-headless-shell"
+# The headless shell has the same engine as the full browser, without the processes of its user interface.
+CHROMIUM = shutil.which("chromium-headless-shell") or "chromium"
 FLAGS = (
     "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync",

@@ -4,6 +4,7 @@ Any change to the product's messages or timing changes the history of every seed
 It fixes the plan or uses a schedule, so that most seeds will do, and searches for the first one that does.
 """
 
+import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from unittest.mock import patch
@@ -15,6 +16,7 @@ from .world import World
 # A search ends at its first finding, so a high bound costs nothing. An event that occurs in a fifth of all histories is
 # missed once in 7,500 searches. A rarer one needs a schedule.
 SEEDS_MAX = 40
+OUTDATED_PATCH = re.compile("(Type|Attribute|Name)Error: ")
 
 
 def search_for_events(
@@ -42,7 +44,7 @@ def search_for_problem(simulate: Callable[[int], Outcome], rule: str) -> Outcome
             outcome = simulate(seed)
         if any(rule in problem for problem in outcome.problems):
             # A patch with an outdated signature would fail every history and prove nothing.
-            assert not any("TypeError: " in one for one in outcome.problems), f"outdated patch: {outcome.problems}"
+            assert not any(map(OUTDATED_PATCH.search, outcome.problems)), f"outdated patch: {outcome.problems}"
             outcome.problems.sort(key=lambda problem: rule not in problem)
             return outcome
     return None

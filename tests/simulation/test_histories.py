@@ -36,7 +36,8 @@ def test_a_history_is_clean(seed: int, engine: str) -> None:
     """Faults may prevent all progress. The search then continues with the same options."""
     options = draw_options(seed, seconds=2.0, has_streams=seed == STREAM_SEED)
     expected = ["records acknowledged", "merges"] if options.has_streams else ["records acknowledged"]
-    search_for_events(simulate, expected, seed, engine=engine, **asdict(options))
+    outcome = search_for_events(simulate, expected, seed, engine=engine, **asdict(options))
+    assert outcome.seed < seed + 8, "most histories make no progress"
 
 
 @pytest.mark.timeout(240)

@@ -40,7 +40,14 @@ def run_test(
             loop_factory=partial(VirtualLoop, deadline_s) if is_virtual else uvloop.new_event_loop
         ) as runner,
     ):
-        runner.run(run_with_deadline())
+        try:
+            runner.run(run_with_deadline())
+        except TimeoutError as error:
+            if is_virtual:
+                error.add_note(
+                    "Time is virtual. A test that waits for a socket or a thread needs the marker `real_time`."
+                )
+            raise
     assert not errors, errors
 
 

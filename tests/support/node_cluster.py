@@ -13,10 +13,12 @@ import shutil
 import tempfile
 import weakref
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import fields, is_dataclass, replace
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
+from unittest.mock import patch
 
 from raft.configuration import Peer
 from raft.errors import RaftError
@@ -47,6 +49,7 @@ from sharding.node import Node, run_steps
 from sharding.packs.packer import PackingSettings
 from sharding.remote.storage import RemoteSettings
 from sharding.shards.shard import Shard, ShardSettings
+from sharding.streams import time_services
 from sharding.streams.runs.sealer import SealingSettings
 from sharding.streams.time_services import TimeSettings
 from store.model.events import Record
@@ -167,7 +170,9 @@ class NodeInstance:
             },
         )
         settings = Settings(data=str(folder), meta_engine="native", recovery_ms=0, query_threads=4)
-        self.assembly = wire_node(replace(settings, **(server or {})), environment)
+        # The indexer's time slices and the age of warnings would otherwise depend on the speed of the machine.
+        with patch.object(time_services, "time", SimpleNamespace(monotonic=loop.time)) if is_virtual else nullcontext():
+            self.assembly = wire_node(replace(settings, **(server or {})), environment)
         self.node, self.host, self.registry = self.assembly.node, self.assembly.host, self.assembly.registry
         self.services, self.groups = self.node.time, self.node.groups
         if not has_own_clock:

@@ -14,7 +14,7 @@ async def until_settled(nodes: Sequence[Node]) -> None:
     """Wait until the running nodes have finished all elections and moves, and have applied all commits so far.
 
     Each shard that has a majority of its replicas among `nodes` is then open on those, has the members that the catalog
-    assigns to it, and has a leader that they all know.
+    assigns to it, and has a leader that they all know. Other shards are ignored, but the catalog needs its quorum.
     """
     applied = {}
     for node in nodes:
@@ -33,6 +33,8 @@ def _get_shards(node: Node) -> dict[int, Shard]:
 
 def _iter_pending(nodes: Sequence[Node], applied: Mapping[int, int]) -> Iterator[str]:
     shards = {node.node_id: _get_shards(node) for node in nodes}
+    if 2 * len(nodes) <= len(shards[nodes[0].node_id][CATALOG].group.configuration.voters):
+        yield "The catalog has no quorum."
     records = nodes[0].catalog.shards
     assigned = {shard_id: {*(one.target or one.replicas)} for shard_id, one in records.items() if not one.is_lost}
     for shard_id, node_ids in {CATALOG: {*shards}, **assigned}.items():

@@ -8,8 +8,9 @@ import pytest
 from raft.tasks import start_periodic, start_service
 from sharding.api.topics import NewTopic
 from tests.support.async_tests import run_test
+from tests.support.memory_bucket import MemoryBucket
 from tests.support.node_cluster import node_cluster
-from tests.support.services import pause_service, paused_service
+from tests.support.services import list_services, pause_service, paused_service
 
 pytestmark = pytest.mark.virtual_time
 
@@ -20,7 +21,7 @@ async def test_a_paused_service_finishes_its_round_and_begins_no_other_until_it_
 
     async def step():
         events.append("begin")
-        await asyncio.sleep(1)
+        await asyncio.create_task(asyncio.sleep(1))
         events.append("end")
         return 1
 
@@ -41,6 +42,13 @@ async def test_a_paused_service_finishes_its_round_and_begins_no_other_until_it_
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
+
+
+async def test_every_service_of_a_node_can_be_paused(tmp_path):
+    async with node_cluster(1, folder=tmp_path, remote=MemoryBucket().settings()):
+        assert {"ticks", "sealing", "upload packs", "expiry of groups"} <= {*list_services()}
+        for name in list_services():
+            await pause_service(name)
 
 
 def test_pausing_an_unknown_service_fails_the_test():

@@ -1,7 +1,7 @@
 """An event loop with virtual time, which jumps to the next timer whenever the loop is idle.
 
-With `virtual_threads`, work in threads and in worker processes takes no time, so a busy machine changes nothing that a
-test observes. Files may be real. Code that runs in this loop must not wait for a socket or for a thread of its own.
+With `virtual_threads`, work in threads and in worker processes takes no time, so a busy machine makes no timer expire
+early. Files may be real. Code that runs in this loop must not wait for a socket or for a thread of its own.
 """
 
 import asyncio
@@ -12,9 +12,14 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from unittest.mock import patch
 
+import anyio.lowlevel
+import anyio.to_thread
+
 from raft.clock import LoopClock
 
 from .worker_threads import simulated_worker_threads
+
+CLEANUP_S = 4.0
 
 
 class _JumpingSelector(selectors.DefaultSelector):
@@ -22,10 +27,13 @@ class _JumpingSelector(selectors.DefaultSelector):
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         # The loop would only log the error that pytest's timeout raises in a callback.
-        assert time.monotonic() < self.loop.real_deadline_s, "the test has exceeded its limit of real time"
+        if time.monotonic() > self.loop.real_deadline_s:
+            self.loop.real_deadline_s = time.monotonic() + CLEANUP_S
+            raise TimeoutError("The test has reached its timeout in real time.")
         if timeout != 0 and self.loop.outside_work:
             return super().select(1)
-        assert timeout is not None, "deadlock: no task is ready and no timer is set"
+        if timeout is None:
+            raise TimeoutError("The test would wait forever, because no task is ready and no timer is set.")
         self.loop.passed_s += timeout or self.loop.iteration_s
         # The loop's own wake-up socket is not worth a system call in each iteration.
         return super().select(0) if len(self.get_map()) > 1 else []
@@ -54,6 +62,11 @@ class VirtualClock(LoopClock):
         return int(asyncio.get_running_loop().time() * 1000)
 
 
+def draw_thread_delay() -> float:
+    """Return a thread's delay as a multiple of `worker_threads.START_S`. `make shake` replaces this."""
+    return 0
+
+
 @contextmanager
 def virtual_threads() -> Iterator[None]:
     """Simulate `anyio.to_thread` and wait for worker processes, because virtual time would race ahead of both."""
@@ -64,5 +77,12 @@ def virtual_threads() -> Iterator[None]:
         wrapped.add_done_callback(pending.discard)
         return wrapped
 
-    with simulated_worker_threads(lambda: 0), patch("asyncio.wrap_future", wrap_future):
-        yield
+    async def run_sync(*arguments, **options):
+        result = await simulate(*arguments, **options)
+        await anyio.lowlevel.cancel_shielded_checkpoint()  # Other tasks run before the caller sees a thread's result.
+        return result
+
+    with simulated_worker_threads(draw_thread_delay), patch("asyncio.wrap_future", wrap_future):
+        simulate = anyio.to_thread.run_sync
+        with patch("anyio.to_thread.run_sync", run_sync):
+            yield

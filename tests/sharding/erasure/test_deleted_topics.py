@@ -52,6 +52,7 @@ def test_a_drop_is_found_across_any_chunk_boundary(tmp_path, monkeypatch, partit
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.real_time
 async def test_views_that_were_dropped_before_the_erasure_leave_the_disk(tmp_path, is_restarted):
     async with view_node(tmp_path) as one:
         await fill(one)

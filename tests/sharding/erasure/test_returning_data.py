@@ -86,6 +86,7 @@ async def change_disk(nodes, node_id, disk_id):
     await nodes.start(node_id)
 
 
+@pytest.mark.real_time
 async def test_a_returning_disk_hides_and_removes_erased_events_but_not_later_ones(tmp_path):
     async with spread_cluster(tmp_path, 3) as nodes:
         topic = await nodes.create_on("s", [[1, 2, 3]], schema=SCHEMA)
@@ -134,6 +135,11 @@ async def test_restored_packs_are_searched_but_an_ordinary_restart_searches_noth
             assert not nodes.node(1).erasures.disk_check.missed
             await nodes.stop(1)
             shutil.copytree(tmp_path / "copy", packs, dirs_exist_ok=True)
+            await nodes.start(1)
+            # A round whose search fails saves the stamps, and they must not make the next start trust the packs.
+            with patch.object(DiskCheck, "_check", side_effect=OSError):
+                await nodes.node(1).erasures.disk_check.step()
+            await nodes.stop(1)
             await nodes.start(1)
             assert await read_keys(nodes[1].partition(topic)) == wanted
         await wait_for_erasures(nodes)

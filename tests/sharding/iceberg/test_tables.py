@@ -25,6 +25,7 @@ from tests.support.iceberg_nodes import (
     read_rows,
 )
 from tests.support.memory_bucket import MemoryBucket
+from tests.support.services import pause_service
 from timesplit.iceberg import table_job
 from timesplit.observability.readiness import _remote_reasons
 from timesplit.observability.remote_metrics import collect_remote_metrics
@@ -335,7 +336,7 @@ async def test_a_table_is_updated_at_most_once_per_interval(tmp_path):
     async with iceberg_nodes(
         tmp_path, settings=bucket.settings(build_table=build_in_thread), is_automatic=True
     ) as nodes:
-        await nodes.node(1).iceberg.close()
+        await pause_service("update Iceberg tables")
         await nodes.create_stream()
         await (updater := await nodes.make_updater()).update()
         assert not updater.is_due

@@ -151,6 +151,7 @@ async def test_disk_usage_is_reported_by_topic_and_partition(tmp_path: Path) -> 
         assert holdings.rank_topics() == []
 
 
+@pytest.mark.real_time
 async def test_nearly_full_disk_is_sealed_only_where_that_frees_space(tmp_path: Path) -> None:
     clock, spaces = FakeClock(), [ROOMY]
     budget = DiskSettings(folder=tmp_path, reserve_bytes=100, measure=lambda _: spaces[0])

@@ -178,6 +178,7 @@ async def test_caches_shrink_first_and_grow_back(tmp_path: Path) -> None:
         assert one.cache.get(1) == 1
 
 
+@pytest.mark.real_time
 async def test_largest_splits_are_sealed_early_and_their_memory_is_freed(tmp_path: Path) -> None:
     async with start_node(tmp_path) as one:
         small, large = await one.node.create("small", partitions=1), await one.node.create("large", partitions=1)

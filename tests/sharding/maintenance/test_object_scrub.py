@@ -52,6 +52,7 @@ async def scrub_for_a_day(site):
         await scrubber.scrub_step(schedule)
 
 
+@pytest.mark.real_time
 async def test_each_object_is_reread_by_one_node_and_a_damaged_one_is_uploaded_again(tmp_path):
     options = partial(with_scrub, reread_days=1)
     async with pack_site(tmp_path, {**TIERED, "segment.ms": "1"}, size=2, options=options) as site:

@@ -88,10 +88,6 @@ def checkpoints(member: NodeInstance) -> list[Path]:
     return [path for folder in folders for path in folder.glob("checkpoint*") if path.suffix != ".new"]
 
 
-def is_caught_up(cluster: ScrubbedCluster, shard_id: int) -> bool:
-    return len({shard.group.applied for shard in cluster.replicas(shard_id)}) == 1
-
-
 async def scrub(member: NodeInstance) -> None:
     await member.node.maintenance.scrubber.run_pass(ScrubProgress(0))
 
@@ -190,10 +186,7 @@ async def test_pack_that_cannot_be_opened_at_startup_is_copied_from_another_repl
             return False
 
         await cluster.until(lambda: not any(map(is_truncated, lost)), what="they are replaced")
-        await cluster.until(
-            lambda: all(is_caught_up(cluster, one) for one in cluster.node(3).shards),
-            what="all replicas have caught up",
-        )
+        await cluster.until_settled()
         await check_all(cluster, topic)
         assert scrubber.list_damage() == []
         await cluster.stop(3)

@@ -176,6 +176,7 @@ async def test_contradictory_settings_are_rejected(tmp_path: Path, configs: dict
             await node.node.topic_admin.create_topic(NewTopic(name="t", configs=configs))
 
 
+@pytest.mark.real_time
 async def test_query_during_writes_sees_all_acknowledged_records(tmp_path: Path) -> None:
     clock = FakeClock()
     async with packing_node(tmp_path, clock) as node:

@@ -19,6 +19,7 @@ async def list_packs(one, bucket):
     return [*(await read_journal(bucket, "c")).topics[one.topic_id].packs]
 
 
+@pytest.mark.real_time
 async def test_an_entry_has_only_the_changes_and_a_marker_alone_causes_none(tmp_path):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
         await pause_service("object store maintenance")  # The test takes the janitor's steps.

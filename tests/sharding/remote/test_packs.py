@@ -280,7 +280,7 @@ async def test_a_short_disk_evicts_the_oldest_records_first(tmp_path, monkeypatc
             site.wall.advance(HOUR_MS)
             await site.until(lambda name=name, end=end: site[1].partition(name).uploaded_end == end)
         await site.until(lambda: not site.first.catalog.remote.needs_marker)
-        await site.first.remote_packs.close()
+        await pause_service("evict packs")
         site.first.remote.storage.cluster.short_nodes.add(1)
         starts = [(0, 0)]
         while starts[-1] != (2, 1):

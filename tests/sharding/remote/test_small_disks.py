@@ -131,7 +131,7 @@ def test_the_space_for_a_seal_includes_what_its_sort_may_spill(size_mib):
 async def test_records_between_two_checks_leave_the_space_for_their_seal(tmp_path):
     clock, budget = FakeClock(), DiskSettings(folder=tmp_path, measure=lambda _: DiskSpace(GIB, GIB))
     async with packing_node(tmp_path, clock, budget=budget, remote=MemoryBucket().settings()) as node:
-        await node.node.maintenance.disk.close()
+        await pause_service("disk space")
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t", configs={**TIERED, "runs.enabled": "true"}))
         partition = node.node.partitions.get(topic, 0)
         before = partition.shard.disk_allowance.remaining_bytes

@@ -29,7 +29,7 @@ from tests.support.environments import merge_in_thread
 from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.object_bytes import objects_with
 from tests.support.polling import until_true
-from tests.support.services import pause_service, paused_service
+from tests.support.services import pause_service, paused_service, resume_service
 from tests.support.wired_nodes import WiredNodes
 from timesplit.assembly import remote
 from timesplit.commands import recover as recover_command
@@ -248,8 +248,9 @@ async def test_a_rebuild_from_runs_alone_is_complete_only_below_the_first_unseal
         await insert(node, "t", [100, 500, 101])
         await node.time.sealer.end_split(topic_id := topic.topic_id.bytes, 200)
         await until_true(lambda: node.catalog.remote.get_topic(topic_id).splits, what="the upload")
-        await node.remote.close()
+        await pause_service("object store maintenance")
         await node.remote.janitor.step()
+    resume_service("object store maintenance")
     report = get_topic(await recover(stages, tmp_path, bucket, has_survivor=False))
     assert (report.end_offsets, report.complete_offsets, report.consumable_offsets) == ([3], [1], [0])
     async with running(tmp_path, bucket) as assembly:
