@@ -19,6 +19,7 @@ from tests.sharding.erasure.test_former_replicas import shard_of, wait_for_erasu
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.support.disk_bytes import files_with
 from tests.support.node_cluster import FORMAT_6, wall_ms
+from tests.support.services import pause_service
 from tests.support.time_nodes import SCHEMA
 
 pytestmark = pytest.mark.virtual_time
@@ -108,6 +109,7 @@ async def test_an_erasure_waits_for_the_seal_of_another_topic_that_links_its_log
 
 
 async def test_leftovers_of_packs_and_snapshots_are_deleted_and_an_unreadable_pack_is_reported(tmp_path: Path) -> None:
+    await pause_service("repair files")  # It would delete the unreadable pack.
     cluster = PackingCluster(1, folder=tmp_path)
     try:
         await cluster.start(1)

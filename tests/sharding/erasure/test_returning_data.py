@@ -476,7 +476,7 @@ async def test_a_replica_hides_and_removes_the_erased_records_of_a_snapshot(tmp_
             with patch.object(DiskCheck, "_find_missed"):
                 await nodes.start(3)
             replica = nodes.node(3).shards[shard.shard_id]
-            await nodes.until(lambda: replica.applied >= shard.applied)
+            await nodes.until(lambda: replica.group.applied >= shard.group.applied)
             assert [one.end_offset for one in replica.state.chains[topic.topic_id.bytes, 0].erasures] == [150]
         await wait_for_erasures(nodes)
         assert files_with(tmp_path, KEY) == []
