@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import sys
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -146,10 +146,13 @@ async def test_slow_statements_and_idle_cursors_of_one_user_leave_room_for_anoth
 async def test_idle_cursors_that_fill_the_sql_process_give_way_to_another_user(tmp_path):
     async with time_node(tmp_path, FakeClock()) as node, run_sql_service(node, tmp_path, memory_bytes=64 * MIB) as sql:
         cursors = []
-        with suppress(SqlEndedError, QueryTooLargeError):
-            for _ in range(200):
-                ticket = sql.admission.open("greedy")
+        for _ in range(200):
+            ticket = sql.admission.open("greedy")
+            try:
                 cursors.append((ticket, await sql.query("FROM range(10000000)", (), None)))
+            except (SqlEndedError, QueryTooLargeError):
+                if sql._engine.is_crowded():  # A failed allocation may instead end the worker, which frees its memory.
+                    break
         assert not any(ticket.error for ticket, _ in cursors)
         with sql.admission.open("other"):
             assert await read(sql, "SELECT sum(i)::INT FROM range(4) r(i)") == [(6,)]
