@@ -125,7 +125,7 @@ test-system:
 
 # The output is shown only if the check fails.
 test-types: $(STAMPS)/dev
-	nice $(PYRIGHT) > $(STAMPS)/types.log 2>&1 || { cat $(STAMPS)/types.log; exit 1; }
+	nice -n 6 $(PYRIGHT) > $(STAMPS)/types.log 2>&1 || { cat $(STAMPS)/types.log; exit 1; }
 
 system-suite: $(STAMPS)/dev $(STAMPS)/tools
 	$(PYTEST) --tier system
