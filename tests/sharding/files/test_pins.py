@@ -20,6 +20,7 @@ from tests.gateway.history.test_service import (
 from tests.gateway.sql.test_service import run_query, run_sql_service
 from tests.sharding.streams.test_streams import CONFIGS, Workload
 from tests.support.fake_clock import FakeClock
+from tests.support.polling import until_true
 from tests.support.time_node import time_node
 
 
@@ -30,7 +31,8 @@ async def test_results_that_are_never_read_keep_their_runs_until_they_are_closed
             await node.node.streams.get("t").events(EventsQuery()),
             await history.query(["t"], make_pattern_spec(PATTERNS[0][0]), ALL_EVENTS),
         ]
-        assert len(node.services.files._pins[topic.topic_id.bytes]) == len(results)
+        # Background services also pin the runs briefly.
+        await until_true(lambda: len(node.services.files._pins[topic.topic_id.bytes]) == len(results))
         await node.node.topic_admin.delete_topic("t")
         for result in results:
             await node.services.collector.collect()
@@ -66,7 +68,7 @@ async def test_finished_and_failed_queries_leave_no_pin(tmp_path, monkeypatch):
         ):
             with pytest.raises((InvalidQueryError, TimedOutError)):
                 await failing
-        assert not node.services.files._pins
+        await until_true(lambda: not node.services.files._pins)
 
 
 async def test_a_query_of_recent_events_does_not_keep_earlier_runs(tmp_path):
