@@ -27,7 +27,7 @@ public class MixClients {
     record Step(int first, long startNs, long[][] arrivalsNs, CountDownLatch missing) {}
 
     static Template[] templates;
-    static int partitions, producerCount, groups, members, drainS;
+    static int partitions, producerCount, groups, members, drainS, slicesPerS;
     static final List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
     static volatile Step step;
 
@@ -42,6 +42,7 @@ public class MixClients {
         groups = Integer.parseInt(args[5]);
         members = Integer.parseInt(args[6]);
         drainS = Integer.parseInt(args[7]);
+        slicesPerS = Integer.parseInt(args[8]);
         var input = new BufferedReader(new InputStreamReader(System.in));
         for (int at = 0; at < templates.length; at++) {
             String[] fields = input.readLine().split(" ");
@@ -114,7 +115,7 @@ public class MixClients {
         return null;
     }
 
-    static List<Number> runStep(int rate, double seconds) throws InterruptedException {
+    static List<Object> runStep(int rate, double seconds) throws InterruptedException {
         int count = (int) (rate * seconds), first = step == null ? 0 : step.first + step.arrivalsNs[0].length;
         long[][] arrivalsNs = new long[groups][count];
         for (long[] row : arrivalsNs) Arrays.fill(row, NEVER);
@@ -126,6 +127,11 @@ public class MixClients {
         }
         step.missing.await(drainS, TimeUnit.SECONDS);
         Arrays.setAll(latenciesNs, at -> arrivalsNs[at / count][at % count] - at % count * 1e9 / rate);
+        double[] slowestMs = new double[(int) Math.ceil(seconds * slicesPerS)];
+        for (int at = 0; at < latenciesNs.length; at++) {
+            int slice = (int) ((long) (at % count) * slicesPerS / rate);
+            slowestMs[slice] = Math.max(slowestMs[slice], latenciesNs[at] / 1e6);
+        }
         Arrays.sort(latenciesNs);
         Arrays.sort(lagsNs);
         long inTime = Arrays.stream(arrivalsNs).flatMapToLong(Arrays::stream).filter(ns -> ns <= seconds * 1e9).count();
@@ -134,7 +140,8 @@ public class MixClients {
             latenciesNs[(int) (latenciesNs.length * 0.99)] / 1e6,
             inTime / seconds / groups,
             lagsNs[(int) (count * 0.99)] / 1e6,
-            step.missing.getCount());
+            step.missing.getCount(),
+            Arrays.toString(slowestMs));
     }
 
     static void send(int number) {

@@ -6,6 +6,8 @@ streams with `dashboards`, which send ten SQL queries a second. The parts are:
 
 - `fixed`: server CPU per record and end-to-end latency at `--rate`.
 - `peak`: the highest rate with a p99 under 250 ms, to within 20%, and the throughput when twice that rate is offered.
+- `backlog`: the first node is paused with SIGSTOP while Java clients continue at `--rate`. The results are the seconds
+  from its resumption until all earlier records have arrived, and until latency stays within 250 ms for 3 s.
 - `idle`: the cores for 500 streams and 200 librdkafka consumers of 60 partitions each, without traffic.
 
 CPU includes child processes, and excludes a JVM's compiler threads. Ratios are Timesplit's value over Kafka's. The exit
@@ -39,7 +41,10 @@ class Benchmark:
     def __init__(self, args: argparse.Namespace) -> None:
         self._args = args
         self.problems, self.results = Problems(), Results()
-        self._clients = args.clients if {"fixed", "peak"} & {*args.parts} else []
+        self._clients = [one for one in args.clients if {"fixed", "peak"} & {*args.parts} or self._has_backlog(one)]
+
+    def _has_backlog(self, client: str) -> bool:
+        return "backlog" in self._args.parts and client == "java"
 
     def run_kafka(self) -> None:
         args = self._args
@@ -66,6 +71,8 @@ class Benchmark:
                 os.sync()
             if "fixed" in args.parts:
                 trial.measure_fixed(args.rate, args.seconds)
+            if self._has_backlog(client):
+                trial.measure_backlog(args.rate, args.pause_seconds, args.recovery_seconds)
         delete_topics(server.address, workload)
 
     def run_timesplit(self) -> None:
@@ -73,7 +80,7 @@ class Benchmark:
         for client, mode in itertools.product(self._clients, MODES):
             has_fixed = "fixed" in args.parts and mode in args.modes
             has_peak = "peak" in args.parts and mode in (args.peak_modes or args.modes)
-            if has_fixed or has_peak:
+            if has_fixed or has_peak or (self._has_backlog(client) and mode in args.modes):
                 with self.problems.catch("aborted"), self._start_timesplit(mode) as server:
                     self._run_timesplit_trial(server, client, mode, has_fixed=has_fixed, has_peak=has_peak)
         if "idle" in args.parts:
@@ -88,6 +95,8 @@ class Benchmark:
                 trial.run_step("warm-up", args.rate, args.warmup)
                 if has_fixed:
                     trial.measure_fixed(args.rate, args.seconds)
+                if self._has_backlog(client) and mode in args.modes:
+                    trial.measure_backlog(args.rate, args.pause_seconds, args.recovery_seconds)
                 if has_peak:
                     trial.measure_peak(args.peak_from, args.step_seconds)
             if mode != "plain":
@@ -108,7 +117,7 @@ class Benchmark:
 
 
 OPTIONS = [
-    option("--parts", nargs="+", choices=("fixed", "peak", "idle"), default=["fixed"]),
+    option("--parts", nargs="+", choices=("fixed", "peak", "backlog", "idle"), default=["fixed"]),
     option("--servers", nargs="+", choices=("kafka", "timesplit"), default=["kafka", "timesplit"]),
     option("--clients", nargs="+", choices=CLIENTS, default=[*CLIENTS]),
     option("--modes", nargs="+", choices=MODES, default=["plain", "dashboards"]),
@@ -121,12 +130,16 @@ OPTIONS = [
     option("--kafka-warmup", type=float, default=150, help="seconds; the second client adds a third"),
     option("--peak-from", type=int, default=2_000, help="the first rate of the search"),
     option("--step-seconds", type=float, default=3, help="duration of each rate of the search"),
+    option("--pause-seconds", type=float, default=30, help="duration of the pause that causes the backlog"),
+    option("--recovery-seconds", type=float, default=60, help="duration of the traffic after that pause"),
     option("--idle-topics", type=int, default=500),
     option("--idle-consumers", type=int, default=200),
 ]
 
 
 def run(args: argparse.Namespace) -> None:
+    if "backlog" in args.parts and "java" not in args.clients:
+        sys.exit("The part backlog needs the Java clients. Add java to --clients.")
     start_s = time.monotonic()
     print(f"nodes: {args.nodes}, load average: {os.getloadavg()[0]:.1f}", flush=True)
     benchmark = Benchmark(args)

@@ -10,6 +10,7 @@ import subprocess
 import threading
 import time
 from array import array
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +20,7 @@ from confluent_kafka import Consumer, KafkaError, Message, Producer
 from tests.clients.kafka_tools import jars
 from tests.support.polling import wait_until
 
+from .backlog import SLICES_PER_S
 from .delivery import DeliveryCheck
 from .problems import Problems
 from .workload import GROUPS, HEAD, MEMBERS, PARTITIONS, PRODUCERS, Workload, make_settings
@@ -32,6 +34,7 @@ class Step(NamedTuple):
 
     `throughput` counts the records per second that a group received before the step's time was over. `send_lag_ms` is
     the p99 of the time by which records were late when the producers got them. `missing` is summed over the groups.
+    Only Java clients report `slowest_ms`, the highest latency of the records that were due in each slice of time.
     """
 
     p50_ms: float
@@ -39,6 +42,7 @@ class Step(NamedTuple):
     throughput: float
     send_lag_ms: float
     missing: int
+    slowest_ms: Sequence[float] = ()
 
 
 class LibrdkafkaClients:
@@ -154,7 +158,7 @@ class JavaClients:
         self._problems = problems
         # The optimizing compiler would compete with the servers for longer than a run lasts.
         java = ["java", "-Xms1G", "-Xmn64M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{jars()}/*"]
-        shape = map(str, (workload.period, PARTITIONS, PRODUCERS, GROUPS, MEMBERS, DRAIN_S))
+        shape = map(str, (workload.period, PARTITIONS, PRODUCERS, GROUPS, MEMBERS, DRAIN_S, SLICES_PER_S))
         command = [*java, JAVA_SOURCE, servers, workload.name, *shape]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.pid = self._process.pid

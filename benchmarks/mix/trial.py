@@ -1,6 +1,7 @@
 """The measurements of one kind of client on one server."""
 
 import itertools
+import math
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -14,6 +15,7 @@ import psutil
 from benchmarks.runner.meters import cpu_s_by_pid
 from tests.support.server_process import NodeProcess
 
+from .backlog import LEAD_S, compute_recovery_s, schedule_pause
 from .clients import JavaClients, LibrdkafkaClients, Step
 from .dashboards import PANELS, RANGE_MS, format_source, run_sql
 from .peak import find_peak_rate
@@ -22,6 +24,10 @@ from .workload import Workload
 
 CLIENTS = {"librdkafka": LibrdkafkaClients, "java": JavaClients}
 P99_MAX_MS = 250
+
+
+def is_compiler_thread(thread_id: int) -> bool:
+    return Path(f"/proc/{thread_id}/comm").read_text().startswith(("C1 Compiler", "C2 Compiler"))
 
 
 class Server(NamedTuple):
@@ -37,7 +43,7 @@ class Server(NamedTuple):
         for pid in self.pids:
             for thread in psutil.Process(pid).threads():
                 with suppress(OSError):  # The thread has just exited.
-                    if Path(f"/proc/{thread.id}/comm").read_text().startswith(("C1 Compiler", "C2 Compiler")):
+                    if is_compiler_thread(thread.id):
                         total_s += thread.user_time + thread.system_time
         return total_s
 
@@ -140,6 +146,17 @@ class Trial:
             values = {"{:,.0f} records/s at twice the peak": step.throughput}
             note = f", {step.throughput / peak:.0%} of the peak{limit}"
             self._results.add(self._server, self._client, values, note)
+
+    def measure_backlog(self, rate: int, pause_s: float, recovery_s: float) -> None:
+        with schedule_pause(self._server.pids[0], pause_s):
+            step, _, _ = self.run_step("backlog", rate, LEAD_S + pause_s + recovery_s)
+        drained_s, normal_s = compute_recovery_s(step.slowest_ms, LEAD_S + pause_s, P99_MAX_MS)
+        values = {"backlog drained in {:.1f} s": drained_s, "normal latency in {:.1f} s": normal_s}
+        self._results.add(self._server, self._client, values, f" after a pause of {pause_s:g} s at {rate:,} records/s")
+        if math.isinf(normal_s):
+            self._problems.report(
+                "backlog", f"Latency was not normal within {recovery_s:g} s. Raise --recovery-seconds."
+            )
 
     def check_event_count(self) -> None:
         count = sum(run_sql(next(self._nodes), f"SELECT count(*) FROM {one}")[0][0] for one in self._workload.topics)

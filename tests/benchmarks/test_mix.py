@@ -1,9 +1,11 @@
 """The mix detects wrong deliveries, and finds a server's highest rate."""
 
 import json
+import math
 
 import pytest
 
+from benchmarks.mix.backlog import compute_recovery_s
 from benchmarks.mix.delivery import DeliveryCheck
 from benchmarks.mix.peak import PRECISION, find_peak_rate
 from benchmarks.mix.workload import HEAD, VALUE_BYTES, Workload
@@ -52,3 +54,17 @@ def test_a_changed_value_is_detected():
 def test_the_search_finds_the_capacity_despite_a_pause_in_its_first_step(capacity):
     pauses = iter([False])
     assert capacity / PRECISION <= find_peak_rate(lambda rate: next(pauses, rate <= capacity), 4_000) <= capacity
+
+
+@pytest.mark.parametrize("capacity", [3_100, 3_900, 4_100, 5_200])
+def test_a_search_near_the_capacity_takes_few_steps(capacity):
+    rates = []
+    peak = find_peak_rate(lambda rate: rates.append(rate) or rate <= capacity, 4_000, precision=1.1, stride=1.1)
+    assert capacity / 1.1 <= peak <= capacity
+    assert len(rates) <= 6
+
+
+def test_latency_is_normal_only_once_it_stays_low():
+    slowest_ms = [3_000] + [900] * 39 + [10] * 9 + [400] + [10] * 30
+    assert compute_recovery_s(slowest_ms, 1, 250) == (2, 4)
+    assert compute_recovery_s(slowest_ms[:-1], 1, 250) == (2, math.inf)

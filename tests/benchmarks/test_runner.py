@@ -21,6 +21,10 @@ TINY = [
     "against_kafka --tls --runs 1 --mb 1",
     "against_quix --events 15000 --rounds 1",
     "ageing year --seals 4 --young-seals 2 --rounds 1",
+    (
+        "capacity --parts lockstep single dashboards fixed --runs 1 --topics 2 --warmup 1 --kafka-warmup 1"
+        " --step-seconds 0.5 --rates 100 --seconds 0.5"
+    ),
     "cep --events 20000 --faust-events 3000",
     "cep --only pipeline --decoding filled-whole --events 10000",
     "cep_latency --rate 200 --seconds 5 --tick-ms 250",
@@ -46,6 +50,10 @@ TINY = [
     (
         "mix --parts fixed idle --modes dashboards --topics 2 --rate 50 --seconds 1 --warmup 1 --kafka-warmup 3"
         " --idle-topics 2 --idle-consumers 2"
+    ),
+    (
+        "mix --parts backlog --servers timesplit --modes plain --topics 2 --rate 50 --warmup 1 --pause-seconds 1"
+        " --recovery-seconds 10"
     ),
     "overload --seconds 0.3 --times 2 --size 100",
     "pack_reads --mb 50 --lone 1 --runs 1",

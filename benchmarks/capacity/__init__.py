@@ -1,0 +1,1 @@
+"""The capacity of a server under the mix, measured with clients that need little CPU."""

@@ -1,0 +1,153 @@
+"""The capacity of Timesplit and of a warm Apache Kafka, with cheap clients: `python -m benchmarks capacity`.
+
+Real clients saturate a small machine, so a C program replays their requests for the topics, records and consumers of
+`mix`. Latency counts from when a record was due until a consumer receives it. The parts are:
+
+- `lockstep`: server CPU per record at 8,000 records per virtual second. Every server receives the same requests.
+- `single`: requests of one record. It measures their rate with 64 connections, and their latency with one.
+- `java`, `librdkafka`: the highest rate with a p99 of at most 250 ms, to within 10%.
+- `dashboards`: the same for `java` on streams with ten SQL queries a second, of which 90% must run. It is compared with
+  Kafka's `java`.
+- `fixed`: server CPU per record and latency at `--rates`, which suits three nodes on a small machine.
+- `hold`: one run of `dashboards` at `--rate` for `--minutes`, during which splits must be sealed and logs packed.
+
+A single node is pinned to the first core, and the clients and a JVM's compiler threads to the last. CPU includes child
+processes, and excludes those threads. Kafka is started and warmed once. Timesplit and `--base` take turns, with new
+nodes for each part of each run. The exit code is 1 after an error code, a wrong delivery, or a failed query.
+"""
+
+import argparse
+import os
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from statistics import median
+
+import psutil
+
+from benchmarks.mix.problems import Problems
+from benchmarks.mix.trial import Server, is_compiler_thread
+from benchmarks.runner.baseline import BASE_OPTION, check_kernel, prepare_baseline
+from benchmarks.runner.nodes import start_nodes
+from benchmarks.runner.options import option
+from benchmarks.runner.results import ROOT
+from benchmarks.systems.apache_kafka import ApacheKafka
+
+from .parts import PEAK, STREAM_PARTS, Parts
+
+DEFAULT_PARTS = ["lockstep", "single", "java", "librdkafka", "dashboards"]
+KAFKA_COUNTERPARTS = {"dashboards": "java"}
+
+OPTIONS = [
+    option("--parts", nargs="+", choices=[*DEFAULT_PARTS, "fixed", "hold"], default=DEFAULT_PARTS),
+    option("--servers", nargs="+", choices=("kafka", "timesplit", "base"), default=["kafka", "timesplit"]),
+    BASE_OPTION,
+    option("--nodes", type=int, choices=(1, 3), default=1, help="the number of nodes and of replicas"),
+    option("--runs", type=int, default=3, help="repetitions of every part except hold"),
+    option("--topics", type=int, default=50),
+    option("--warmup", type=float, default=3, help="seconds of warm-up for Timesplit"),
+    option("--kafka-warmup", type=float, default=80, help="seconds"),
+    option("--lockstep-seconds", type=float, default=1.5, help="virtual duration of lockstep"),
+    option("--peak-from", type=int, default=8_000, help="the first rate of a server's first search"),
+    option("--step-seconds", type=float, default=3, help="duration of single, and of each rate of a search"),
+    option("--rates", type=int, nargs="+", default=[1_000, 8_000], help="records per second of fixed"),
+    option("--seconds", type=float, default=5, help="duration of each rate of fixed"),
+    option("--rate", type=int, default=8_000, help="records per second of hold"),
+    option("--minutes", type=float, default=10, help="duration of hold"),
+]
+
+
+@contextmanager
+def pin_to_cores(server: Server) -> Iterator[None]:
+    """Separate a single node from this thread. New threads and processes inherit their parent's core."""
+    cores = os.sched_getaffinity(0)
+    if len(server.pids) == 1:
+        parent = psutil.Process(server.pids[0])
+        for _ in range(2):  # The second pass finds the threads that started during the first.
+            for process in (parent, *parent.children(recursive=True)):
+                with suppress(OSError, psutil.NoSuchProcess):
+                    for thread in process.threads():
+                        os.sched_setaffinity(thread.id, {max(cores) if is_compiler_thread(thread.id) else min(cores)})
+        os.sched_setaffinity(0, {max(cores)})
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, cores)
+
+
+class Comparison:
+    """Runs one server at a time, and keeps the value of each run by part, measurement and server."""
+
+    def __init__(self, args: argparse.Namespace) -> None:
+        self._args, self.problems = args, Problems()
+        self._values = defaultdict[tuple[str, str], dict[str, list[float]]](dict)
+        self._sources = {
+            one: prepare_baseline(args.base) if one == "base" else ROOT for one in args.servers if one != "kafka"
+        }
+        for source in self._sources.values():
+            check_kernel(source)
+
+    def run_kafka(self) -> None:
+        args = self._args
+        names = dict.fromkeys(KAFKA_COUNTERPARTS.get(part, part) for part in args.parts if part != "hold")
+        if not names:
+            return
+        with self.problems.catch("aborted"), ApacheKafka(args.nodes) as kafka:
+            server = Server("kafka", kafka.address, kafka.pids)
+            parts = Parts(server, args, self.problems, has_dashboards=False)
+            with pin_to_cores(server):
+                parts.warm_up(args.kafka_warmup)
+                for number in range(1, args.runs + 1):
+                    for part in names:
+                        self._measure(server.name, parts, part, number)
+            for process in kafka.processes:
+                process.kill()  # An orderly shutdown would sync every partition.
+
+    def run_timesplit(self, part: str, number: int) -> None:
+        for name, source in self._sources.items():
+            with self.problems.catch("aborted"), start_nodes(self._args.nodes, source=source) as nodes:
+                server = Server(name, ",".join(one.kafka for one in nodes), [one.pid for one in nodes], nodes)
+                parts = Parts(server, self._args, self.problems, has_dashboards=part in STREAM_PARTS)
+                with pin_to_cores(server):
+                    parts.warm_up(self._args.warmup)
+                    self._measure(name, parts, part, number)
+
+    def _measure(self, server: str, parts: Parts, part: str, number: int) -> None:
+        print(f"{server}, {part}, run {number}", flush=True)
+        os.sync()  # Earlier records would otherwise be written back during this part.
+        for name, value in parts.measure(part, self._get_runs(part, PEAK, server)[-1]).items():
+            self._values[part, name].setdefault(server, []).append(value)
+            print(f"  {name}: {_format(value)}", flush=True)
+
+    def _get_runs(self, part: str, name: str, server: str) -> list[float]:
+        part = KAFKA_COUNTERPARTS.get(part, part) if server == "kafka" else part
+        return self._values.get((part, name), {}).get(server, [0])
+
+    def print_medians(self) -> None:
+        print("\nMedians, with the runs in parentheses")
+        for (part, name), servers in self._values.items():
+            print(f"{part}: {name}")
+            for server, runs in servers.items():
+                line = f"  {server:10}{_format(median(runs)):>9} ({'; '.join(map(_format, runs))})"
+                for other in ("kafka", "base"):
+                    if server not in {"kafka", other} and (baseline := median(self._get_runs(part, name, other))):
+                        line += f", {median(runs) / baseline:.2f}x {other}"
+                print(line)
+
+
+def _format(value: float) -> str:
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def run(args: argparse.Namespace) -> None:
+    print(f"nodes: {args.nodes}, load average: {os.getloadavg()[0]:.1f}", flush=True)
+    comparison = Comparison(args)
+    if "kafka" in args.servers:
+        comparison.run_kafka()
+    for part in args.parts:
+        for number in [1] if part == "hold" else range(1, args.runs + 1):
+            comparison.run_timesplit(part, number)
+    comparison.print_medians()
+    print(f"Problems: {comparison.problems}")
+    sys.exit(bool(comparison.problems.counts))
