@@ -55,6 +55,24 @@ def pick_records(
 def check_header(batch: Buffer, /) -> tuple[int, ...] | None: ...
 def bound_times(batch: Buffer, /) -> tuple[int, int] | None: ...
 
+# Do both in one call. With `needs_keys`, also return None if a record has no key.
+def check_batch(batch: Buffer, needs_keys: bool, /) -> tuple[tuple[int, ...], int, int] | None: ...
+
+# Return the columns of `RecordPositions` for `try_locate_plain`, or None.
+def scan_plain(batches: Buffer, /) -> bytearray | None: ...
+
+# `OffsetIndex.read_tail` on the columns of the index.
+def read_tail(
+    last_offsets: array[int],
+    segments: array[int],
+    positions: array[int],
+    lengths: array[int],
+    offset: int,
+    bytes_max: int,
+    read: Callable[[int, int, int], memoryview],
+    /,
+) -> memoryview | None: ...
+
 # Decode a Produce request into the given message types, and return it with its end position. Return None if it is
 # invalid, or has tagged fields, null records or very many partitions.
 def decode_produce(

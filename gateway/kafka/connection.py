@@ -29,13 +29,14 @@ from ..descriptor_reserve import RESERVE, ListenerKind
 from ..wire.errors import MalformedError
 from .authentication import ConnectionLogin
 from .context import PENDING, Buffer, RequestContext, ServerContext
-from .dispatch import read_request
+from .dispatch import PRODUCE, read_request
 from .errors import HttpRequestError, MalformedFrameError, NotLoggedInError, SilentRejectionError, UnknownRequestError
 from .fetch.state import FetchState
 from .frames import FRAME_BYTES_MIN, ByteBudget, RequestFrameReader
 from .listener import Listener
 from .metrics import CloseReason
 from .pending_retries import PendingRetries
+from .produce_series import ProduceSeries
 from .quotas import RequestUsage
 from .redirect_limiter import RedirectLimiter
 from .tls_drain import TlsDrainTransport
@@ -47,6 +48,8 @@ log = logging.getLogger(__name__)
 ZERO_COPY_BYTES = 16 * 1024
 # The number of response parts that are buffered before a write.
 PARTS_MAX = 64
+# After this many Produce requests in a row that were alone in flight, a producer seems to wait for each response.
+UNPIPELINED_MIN = 32
 
 
 # Bit flags for the reasons why a connection is blocked. They are plain integers because every request tests them
@@ -110,7 +113,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._mute_end_s = 0.0
         """The timer that ends quota throttling, or None if the connection is not throttled."""
         self._close_reason = CloseReason.BY_PEER
-        self._frames_started = 0
+        self._frames_started = self._unpipelined_count = 0
         self._last_read_ms = self._frame_started_ms = self._writing_since_ms = server.now_ms
         self._swept_bytes = 0
         self._swept_write_bytes = 0
@@ -215,7 +218,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def _serve(self) -> None:
         """Start the requests that have been received completely, until none is left or the connection is blocked."""
         frames_before = self._frames_started
-        reader, pipeline_budget = self._reader, self._server_context.pipeline_budget
+        reader, loop_budget = self._reader, self._server_context.loop_budget
         try:
             while not self._blocked:
                 frame = reader.next_frame()
@@ -227,9 +230,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 self._start_request(*frame)
                 if not reader.has_unread:  # the common case of a single request needs no clock read
                     break
-                if pipeline_budget.is_exhausted:
+                if loop_budget.is_exhausted:
                     self._blocked |= BLOCKED_ON_SLICE
-                    pipeline_budget.wait(self._start_next_slice)
+                    loop_budget.wait(self._start_next_slice)
         except (MalformedFrameError, MalformedError) as error:
             self._close_malformed(error)
         except _REJECTION_ERRORS as error:
@@ -272,6 +275,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
             if self._server_context.node.access.has_quotas and (self.login is None or self.login.is_done):
                 # Before a login it is not known whose quota applies.
                 context.usage = RequestUsage(len(frame))
+            if context.route.key == PRODUCE:
+                self._prepare_produce(context, frame)
             outcome = context.route.handle(request, context)
             if context.usage is not None:
                 context.usage.pause()
@@ -296,6 +301,19 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._in_flight.append(context)
         if len(self._in_flight) >= self._server_context.settings.inflight_requests_max:
             self._blocked |= BLOCKED_ON_IN_FLIGHT
+
+    def _prepare_produce(self, context: RequestContext, frame: memoryview) -> None:
+        """Let the requests behind this one join it, or keep commits frequent for a producer that never pipelines."""
+        if self._reader.has_unread:
+            self._unpipelined_count = 0
+            if context.usage is None and type(self._transport) is not TlsDrainTransport:
+                context.series = ProduceSeries(self._reader, frame, context.route)
+        elif self._in_flight:
+            self._unpipelined_count = 0
+        elif self._unpipelined_count < UNPIPELINED_MIN:
+            self._unpipelined_count += 1
+        elif not self._has_unacknowledged_writes:
+            self._server_context.node.partitions.shorten_rounds()
 
     def _start_coroutine(self, context: RequestContext, work: Coroutine[object, object, object]) -> None:
         self._blocked |= BLOCKED_ON_HANDLER
@@ -340,7 +358,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             # Resume in a later loop iteration, so that the next requests do not run on the stack of the code that
             # completed the response.
             self._is_resume_due = True
-            self._server_context.pipeline_budget.wait(self._resume)
+            self._server_context.loop_budget.wait(self._resume)
 
     def mute(self, wait_ms: int) -> None:
         """Start no new request for `wait_ms`. Pending responses are still sent."""

@@ -19,12 +19,13 @@ from ..authentication.logins import SaslConfig
 from ..registry.service import RegistryService
 from ..wire.error_codes import ErrorCode
 from .error_map import to_catalog_code, to_coordinator_code, to_error_code, to_produce_code
-from .fair_scheduling import CooperativeIterator, FairScheduler, PipelineBudget, TimeSlice
+from .fair_scheduling import CooperativeIterator, LoopBudget, TimeSlice
 from .fetch.pacer import FetchPacer
 from .fetch.state import FetchCache, FetchState
 from .listener import Listener
 from .metrics import KafkaMetrics
 from .pending_retries import PendingRetries
+from .produce_series import ProduceSeries
 from .quotas import QuotaManager, RequestUsage
 from .redirect_limiter import RedirectLimiter
 from .response_backlog import ResponseBacklog
@@ -54,8 +55,7 @@ class ServerContext:
     quotas: QuotaManager
     thread_limiter: anyio.CapacityLimiter
     """Limits the threads that validate large batches and decode large requests. All connections share them."""
-    scheduler: FairScheduler
-    pipeline_budget: PipelineBudget
+    loop_budget: LoopBudget
     backlog: ResponseBacklog
     fetch_cache: FetchCache
     fetch_pacer: FetchPacer
@@ -121,6 +121,8 @@ class RequestContext(msgspec.Struct, eq=False):
     expires_ms: int = 0
     expire: Callable[[], None] | None = None
     finish_now: Callable[[], None] | None = None
+    series: ProduceSeries | None = None
+    """The requests behind a Produce request that may join it."""
     _requester: Requester | None = None
     _time_slice: TimeSlice | None = None
 
@@ -150,7 +152,7 @@ class RequestContext(msgspec.Struct, eq=False):
     def time_slice(self) -> TimeSlice:
         """The request's event loop time slice, which all of its long loops share."""
         if self._time_slice is None:
-            self._time_slice = TimeSlice(self.server.scheduler)
+            self._time_slice = TimeSlice(self.server.loop_budget)
         return self._time_slice
 
     def cooperatively(self, items: Iterable[T]) -> CooperativeIterator[T]:
@@ -177,6 +179,8 @@ class RequestContext(msgspec.Struct, eq=False):
     def encode_frame(self, response: object) -> Sequence[Buffer]:
         if self.usage is not None:
             return self.server.quotas.charge_and_encode(self, self.usage, response)
+        if self.series is not None:
+            return self.series.encode_frames(self.correlation_id, response)
         return self.route.encode_frame(self.correlation_id, response)
 
     def skip_response(self) -> None:

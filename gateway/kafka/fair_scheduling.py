@@ -1,13 +1,9 @@
 """Fair sharing of the event loop among pipelining connections and requests that list very many items.
 
-The first request that a connection has sent always starts immediately. The requests pipelined behind it share a time
-budget per loop iteration with those of all other connections (`PipelineBudget`). When that is used up, they continue in
-later iterations in FIFO order. There they get as much time as the loop has just spent on other work. A backlog of
-Produce requests therefore enlarges the group commit, and other requests are delayed by at most a factor of two.
-
-A request gets its first time slice immediately. If it needs more, it waits in a FIFO queue for all connections, which
-grants one slice per loop iteration. A small request therefore waits for at most one slice, however many large requests
-are running.
+The first request that a connection has sent starts immediately, with one time slice. All other work is *backlog*: the
+requests pipelined behind it, and the further slices of a long one. The backlog of all connections shares one budget per
+loop iteration, in FIFO order. The budget is as much time as the loop has just spent on other work. A backlog of Produce
+requests therefore enlarges the group commit, and other requests are delayed by at most a factor of two.
 """
 
 import asyncio
@@ -21,112 +17,92 @@ from .error_map import EXPECTED_ERRORS
 CONCURRENCY_MAX: Final = 200
 """The maximum number of coroutines that `TimeSlice.gather` starts at once."""
 
-PIPELINE_US_MAX: Final = 20_000
-"""The most time that pipelined requests get in one loop iteration."""
+BUDGET_US_MAX: Final = 20_000
+"""The most time that the backlog gets in one loop iteration."""
 
 T = TypeVar("T")
 
 
-class FairScheduler:
-    """A FIFO queue that grants one time slice per event loop iteration.
+class LoopBudget:
+    """The time per event loop iteration for the backlog, and the queue of the callbacks and tasks that wait for it.
 
-    While a request is waiting, `_grant_next` is scheduled for the next iteration.
+    A turn lasts at least `spare_us` for a callback, and `slice_us` for a task. While the budget is in use or the queue
+    is not empty, `_renew` is scheduled for the next iteration.
     """
 
-    def __init__(self, turn_us: int, now_us: Callable[[], int]) -> None:
-        self.slice_us = turn_us
+    def __init__(self, slice_us: int, spare_us: int, now_us: Callable[[], int]) -> None:
+        self.slice_us = slice_us
         self.now_us = now_us
-        self._waiting: deque[asyncio.Future[None]] = deque()
-
-    async def wait_for_slice(self) -> None:
-        loop = asyncio.get_running_loop()
-        waiter = loop.create_future()
-        if not self._waiting:
-            loop.call_soon(self._grant_next)
-        self._waiting.append(waiter)
-        await waiter
-
-    def _grant_next(self) -> None:
-        is_granted = False
-        while self._waiting and not is_granted:
-            waiter = self._waiting.popleft()
-            if not waiter.done():  # skip cancelled waiters
-                waiter.set_result(None)
-                is_granted = True
-        if self._waiting:
-            asyncio.get_running_loop().call_soon(self._grant_next)
-
-
-class PipelineBudget:
-    """The time per event loop iteration that all connections share for pipelined requests after their first.
-
-    While the budget is in use or a callback is waiting, `_reset` is scheduled for the next iteration.
-    """
-
-    def __init__(self, turn_us: int, now_us: Callable[[], int]) -> None:
-        self._budget_us = turn_us
-        self._now_us = now_us
+        self._spare_us = spare_us
         self._ends_us: int | None = None
         self._is_due = False
         self._yielded_us = 0
-        self._waiting: deque[Callable[[], None]] = deque()
+        self._waiting: deque[Callable[[], None] | asyncio.Future[int]] = deque()
 
     @property
     def is_exhausted(self) -> bool:
-        now_us = self._now_us()
+        """Whether a connection must `wait` before it starts another request."""
+        now_us = self.now_us()
         if self._ends_us is None:
-            self._ends_us = now_us + self._budget_us
-            self._schedule_reset()
+            self._ends_us = now_us + self._spare_us
+            self._schedule_renewal()
         return now_us >= self._ends_us
 
-    def wait(self, callback: Callable[[], None]) -> None:
-        """Queue `callback` to be called in a later event loop iteration."""
-        self._waiting.append(callback)
-        self._schedule_reset()
+    def wait(self, waiter: Callable[[], None] | asyncio.Future[int]) -> None:
+        """Queue a waiter for a later iteration. A future gets the length of its task's turn."""
+        self._waiting.append(waiter)
+        self._schedule_renewal()
 
-    def _schedule_reset(self) -> None:
+    def _schedule_renewal(self) -> None:
         if not self._is_due:
-            self._is_due, self._yielded_us = True, self._now_us()
-            asyncio.get_running_loop().call_soon(self._reset)
+            self._is_due, self._yielded_us = True, self.now_us()
+            asyncio.get_running_loop().call_soon(self._renew)
 
-    def _reset(self) -> None:
-        """Renew the time budget, and divide it among the waiting callbacks. At least one of them runs."""
+    def _renew(self) -> None:
+        """Renew the budget, and divide it among the waiters. At least one of them gets a turn."""
         if not self._waiting:
             self._is_due, self._ends_us = False, None
             return
         # The loop does not sleep while this call is scheduled, so it has worked since then.
-        now_us = self._now_us()
-        ends_us = now_us + max(self._budget_us, min(now_us - self._yielded_us, PIPELINE_US_MAX))
+        now_us, granted_us = self.now_us(), 0
+        ends_us = now_us + max(self._spare_us, min(now_us - self._yielded_us, BUDGET_US_MAX))
         try:
             for count in range(len(self._waiting), 0, -1):
-                self._ends_us = now_us + max(self._budget_us, (ends_us - now_us) // count)
-                self._waiting.popleft()()
-                if (now_us := self._now_us()) >= ends_us:
+                share_us = (ends_us - now_us - granted_us) // count
+                if not isinstance(waiter := self._waiting.popleft(), asyncio.Future):
+                    self._ends_us = now_us + max(self._spare_us, share_us)
+                    waiter()
+                elif not waiter.done():
+                    waiter.set_result(turn_us := max(self.slice_us, share_us))
+                    granted_us += turn_us
+                if (now_us := self.now_us()) + granted_us >= ends_us:
                     break
         finally:
-            self._is_due, self._ends_us = False, min(ends_us, now_us + self._budget_us)
-            self._schedule_reset()
+            self._is_due, self._ends_us = False, min(ends_us - granted_us, now_us + self._spare_us)
+            self._schedule_renewal()
+            # Tasks take their turns just before the next renewal, and those must not count as other work.
+            self._yielded_us += granted_us
 
 
 class TimeSlice:
     """The event loop time that one request may use before it must yield. The clock starts with its first long loop."""
 
-    __slots__ = ("_ends_us", "_scheduler")
+    __slots__ = ("_budget", "_ends_us")
 
-    def __init__(self, scheduler: FairScheduler) -> None:
-        self._scheduler = scheduler
-        self._ends_us = scheduler.now_us() + scheduler.slice_us
+    def __init__(self, budget: LoopBudget) -> None:
+        self._budget = budget
+        self._ends_us = budget.now_us() + budget.slice_us
 
     @property
     def is_exhausted(self) -> bool:
-        return self._scheduler.now_us() >= self._ends_us
+        return self._budget.now_us() >= self._ends_us
 
     async def checkpoint(self) -> None:
-        """Return immediately if the time slice has time left. Otherwise wait for the next slice."""
-        scheduler = self._scheduler
+        """Return immediately if the time slice has time left. Otherwise wait for the next turn."""
         if self.is_exhausted:
-            await scheduler.wait_for_slice()
-            self._ends_us = scheduler.now_us() + scheduler.slice_us
+            turn: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+            self._budget.wait(turn)
+            self._ends_us = await turn + self._budget.now_us()
 
     def iterate(self, items: Iterable[T]) -> "CooperativeIterator[T]":
         """Wrap the items for `async for`, waiting for a new time slice whenever the current one is used up."""

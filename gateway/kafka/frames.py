@@ -145,6 +145,22 @@ class RequestFrameReader:
             return memoryview(bytearray(self._shared[begin : begin + size])), 0
         return self._begin_large(size, available)
 
+    def peek_frame(self, bytes_max: int) -> bytearray | None:
+        """Return a copy of the next frame if it is complete and within a small size, without consuming it."""
+        begin = self._position + LENGTH_BYTES
+        if begin > self._end:
+            return None
+        size: int = _LENGTH.unpack_from(self._shared, self._position)[0]
+        return (
+            bytearray(self._shared[begin : begin + size])
+            if 0 < size <= bytes_max and begin + size <= self._end
+            else None
+        )
+
+    def skip_frame(self, frame: bytearray) -> None:
+        """Consume the frame that `peek_frame` has returned."""
+        self._position += LENGTH_BYTES + len(frame)
+
     def save_unread(self) -> None:
         """Copy the unread bytes out of the shared buffer, because another connection will read into it next."""
         if self._large is None:

@@ -6,6 +6,7 @@ all partitions are no longer deduplicated. And a partition accepts any sequence 
 batch could overtake the first.
 """
 
+import math
 from typing import Final
 
 WAIT_MS: Final = 30_000
@@ -17,15 +18,19 @@ SequenceKey = tuple[str | bytes, int, int, int]
 
 
 class PendingRetries:
-    __slots__ = ("_entries",)
+    """Nothing is pending from the time `end_ms` on."""
+
+    __slots__ = ("_entries", "end_ms")
 
     def __init__(self) -> None:
         self._entries: dict[SequenceKey, tuple[int, int]] = {}
+        self.end_ms = -math.inf
 
     def add(self, key: SequenceKey, sequence: int, now_ms: int) -> None:
         earlier = self.find(key, now_ms)
         self._entries.pop(key, None)
-        self._entries[key] = sequence if earlier is None else min(earlier, sequence), now_ms + WAIT_MS
+        self.end_ms = now_ms + WAIT_MS
+        self._entries[key] = sequence if earlier is None else min(earlier, sequence), self.end_ms
         if len(self._entries) > ENTRIES_MAX:
             del self._entries[next(iter(self._entries))]
 

@@ -21,7 +21,7 @@ from ..registry.service import RegistryService
 from .connection import KafkaConnection
 from .context import ServerContext
 from .dispatch import SUPPORTED_VERSIONS
-from .fair_scheduling import FairScheduler, PipelineBudget
+from .fair_scheduling import LoopBudget
 from .fetch.pacer import FetchPacer
 from .fetch.state import FetchCache
 from .frames import ByteBudget
@@ -61,9 +61,9 @@ class KafkaServer:
         registry: RegistryService | None = None,
         wall_ms: Callable[[], int] = _wall_ms,
         monotonic_us: Callable[[], int] = _monotonic_us,
-        cpu_us: Callable[[], int] = lambda: 0,
+        busy_us: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`cpu_us` returns the CPU time of the event loop. Without it, consumers are never paced."""
+        """`busy_us` returns how long the event loop has been busy. Without it, consumers are never paced."""
         self.metrics = metrics or KafkaMetrics()
         self._monotonic_us = monotonic_us
         self.now_ms = self._monotonic_ms()
@@ -78,11 +78,10 @@ class KafkaServer:
             audit=audit or AuditLog(),
             quotas=QuotaManager(node.access, self.metrics, self._monotonic_ms),
             thread_limiter=anyio.CapacityLimiter(settings.batch_checkers),
-            scheduler=FairScheduler(settings.turn_us, monotonic_us),
-            pipeline_budget=PipelineBudget(settings.spare_us, monotonic_us),
+            loop_budget=LoopBudget(settings.turn_us, settings.spare_us, monotonic_us),
             backlog=ResponseBacklog(settings.unread_budget_bytes),
             fetch_cache=FetchCache(settings.fetch_state_bytes),
-            fetch_pacer=FetchPacer(monotonic_us, cpu_us),
+            fetch_pacer=FetchPacer(monotonic_us, busy_us),
             large_requests=anyio.CapacityLimiter(settings.large_requests_max),
             registry=registry,
         )

@@ -7,6 +7,7 @@ errors for malformed requests.
 
 import struct
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from struct import Struct
 from typing import Final, NamedTuple
 
@@ -40,8 +41,6 @@ _LEADER_TAG: Final = Struct(">BBBiiB")
 
 PartitionSpec = tuple[int, int, int, int]
 """A requested partition's index, leader epoch, offset and size limit."""
-Offsets = tuple[int, int, int]
-"""A partition's high watermark, last stable offset and log start offset."""
 
 
 class SlicedRequest(NamedTuple):
@@ -76,7 +75,11 @@ class FetchCodec:
         """The end of a partition without records."""
         self._request_head_bytes = 13 + 8 * (version >= SESSIONS_FROM) + 4 * (version < NO_REPLICA_ID_FROM)
         self._response_head_bytes = 4 + 6 * (version >= SESSIONS_FROM)
-        self._offsets_bytes = _OFFSETS.size - 8 * (version < LOG_START_FROM)
+        self.encode_offsets: Callable[..., bytes] = _OFFSETS.pack if version >= LOG_START_FROM else _encode_old_offsets
+        """Encodes the start of a partition: its index, error code, high watermark, last stable offset and log start.
+
+        `encode_details`, the records with their length, and the tags follow it.
+        """
         skipped = 8 * (version >= LOG_START_FROM) + 4 * self._is_flexible
         self._spec = Struct(f">i{'i' * (version >= EPOCHS_FROM)}q{skipped}xi{'x' * self._is_flexible}")
 
@@ -156,10 +159,6 @@ class FetchCodec:
 
     # Responses
 
-    def encode_offsets(self, index: int, error_code: int, offsets: Offsets) -> bytes:
-        """Encode the start of a partition. `encode_details`, the records with their length, and the tags follow it."""
-        return _OFFSETS.pack(index, error_code, *offsets)[: self._offsets_bytes]
-
     def encode_details(self, aborted: Sequence[Sequence[int]] | None, replica: int = -1) -> bytes:
         """Encode a partition's aborted transactions, each as (producer id, first offset), and its preferred replica."""
         parts = [self.encode_length(-1 if aborted is None else len(aborted))]
@@ -176,6 +175,11 @@ class FetchCodec:
         return parts if len(response.parts) > 1 else [b"".join(parts)]
 
 
+def _encode_old_offsets(*fields: int) -> bytes:
+    return _OFFSETS.pack(*fields)[:-8]
+
+
+@lru_cache(4_096)
 def _encode_compact_length(length: int) -> bytes:
     return unsigned(length + 1)
 

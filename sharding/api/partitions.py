@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -18,7 +18,7 @@ OffsetRange = tuple[int, int]
 """The log start offset and the high watermark of a partition."""
 
 
-class AppendResult(msgspec.Struct, frozen=True, array_like=True):
+class AppendResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The result of an append. With `is_duplicate`, it repeats the original result of a retried idempotent batch.
 
     `delay_ms` is how long the writer of a forwarded batch is throttled. Older releases ignore the field.
@@ -39,7 +39,7 @@ class AbortedRange(NamedTuple):
     last_offset: int
 
 
-class FetchResult(msgspec.Struct, frozen=True):
+class FetchResult(msgspec.Struct, frozen=True, gc=False):
     """Complete record batches, starting with the one that contains the fetch offset.
 
     `records` is empty at the end of the log. `is_truncated` means that a size limit or the end of a split ended the
@@ -265,11 +265,61 @@ class PartitionApi(PartitionReader, Protocol):
         ...
 
 
+class ShortPaths(PartitionApi, Protocol):
+    """The ordinary append and read of a topic's partition, in one step each (docs/decisions/0063).
+
+    They either have the result of the general methods, or decline. The caller then uses those, which raise the errors.
+    """
+
+    def try_append(
+        self, content: memoryview, acks: int, now_ms: int, on_done: Callable[..., None], client_id: str
+    ) -> bool:
+        """Validate a small batch and `append` it, or return False. `on_done` is then not called."""
+        ...
+
+    def read_tail(self, offset: int, leader_epoch: int, bytes_max: int) -> FetchResult | None:
+        """Check the epoch and `read` to the end, with the same result at both isolation levels, or return None."""
+        ...
+
+
+class ResolvedTopic(msgspec.Struct, frozen=True):
+    """Those local partitions of a topic that were looked up, by index. Clients may produce to the `writable` ones."""
+
+    name: str = ""
+    partitions: Mapping[int, ShortPaths] = {}
+    writable: Mapping[int, ShortPaths] = {}
+
+
+UNRESOLVED = ResolvedTopic()
+
+
+class ResolvedTopics(dict[str | bytes, ResolvedTopic]):
+    """Topics by name and by id. A key that `resolve` does not know gives `UNRESOLVED`, and is not stored."""
+
+    def __init__(self, resolve: Callable[[str | bytes], ResolvedTopic | None] = lambda _: None) -> None:
+        super().__init__()
+        self._resolve = resolve
+
+    def __missing__(self, key: str | bytes) -> ResolvedTopic:
+        return UNRESOLVED if (found := self._resolve(key)) is None else self.setdefault(key, found)
+
+
+NOTHING_RESOLVED = ResolvedTopics()
+
+
 class PartitionsApi(Protocol):
     """Access to partitions, and to their leaders, replicas and offsets."""
 
     def get(self, topic: Topic, index: int) -> PartitionApi:
         """Return the local replica of a partition. Raises UnknownPartitionError or NotLeaderError."""
+        ...
+
+    def shorten_rounds(self) -> None:
+        """Keep the rounds of commits short for a while, because a producer seems to wait for each response."""
+        ...
+
+    def get_resolved(self) -> ResolvedTopics:
+        """Return the table of the results of `get`. After a change of any topic or shard, it is another object."""
         ...
 
     def get_leader(self, topic: Topic, index: int) -> tuple[int, int, Sequence[int]]:

@@ -69,7 +69,9 @@ DELETED_NAMES_MAX = 1_000
 class CatalogFollower:
     """Owns the shards of a node and every task that changes them."""
 
-    def __init__(self, core: ClusterCore, host: GroupHost, resources: ShardResources, groups: GroupService) -> None:
+    def __init__(
+        self, core: ClusterCore, host: GroupHost, resources: ShardResources, groups: GroupService, pacer: CommitPacer
+    ) -> None:
         self._settings = settings = core.settings
         self._is_standalone = core.cluster.rpc.is_standalone
         self._groups = groups
@@ -93,7 +95,7 @@ class CatalogFollower:
         self.catalog, self.catalog_shard, self.shards = core.catalog, core.catalog_shard, core.cluster.shards
         self.cluster, self.router, self.changes = core.cluster, core.router, core.changes
         self.formats, self.event_history = core.formats, core.event_history
-        self._pacer = CommitPacer()
+        self._pacer = pacer
         self._notifier = core.cluster.notifier
         self._local_shards = LocalShards(
             host,

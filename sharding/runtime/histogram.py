@@ -34,9 +34,9 @@ class LatencyHistogram:
         self.counts = [0] * (len(BOUNDS_S) + 1)
         self.total_ns = 0
 
-    def add(self, duration_ns: int) -> None:
-        self.counts[bisect_left(_BOUNDS_NS, duration_ns)] += 1
-        self.total_ns += duration_ns
+    def add(self, duration_ns: int, count: int = 1) -> None:
+        self.counts[bisect_left(_BOUNDS_NS, duration_ns)] += count
+        self.total_ns += duration_ns * count
 
     def iter_buckets(self) -> Iterator[tuple[str, int]]:
         """Yield (upper bound in seconds, cumulative count) for each bucket. The last bound is `+Inf`."""

@@ -1,8 +1,9 @@
 """Partition lookup for produce and fetch requests, and leaders, replicas and in-sync replicas for Metadata."""
 
 from collections.abc import Callable, Sequence
+from uuid import UUID
 
-from ..api.partitions import PartitionApi, PartitionPlacement
+from ..api.partitions import PartitionApi, PartitionPlacement, ResolvedTopic, ResolvedTopics
 from ..api.topics import Topic
 from ..backups.checks import check_not_restoring
 from ..cluster.cluster import Cluster
@@ -11,15 +12,18 @@ from ..cluster.topics import TopicCache
 from ..errors import (
     NotLeaderError,
     NotReplicatedHereError,
+    ShardingError,
     UnknownPartitionError,
     UnknownTopicIdError,
 )
 from ..shards.admission import TopicPolicy
+from ..shards.commit_pacer import CommitPacer
 from ..shards.partition import Partition, TransactionOpener
 from ..shards.read_barriers import ConfirmedRejections
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..streams.time_services import TimeServices
+from ..topics.batch_validation import check_producible
 from .retimers import Retimers
 
 LAGGING_CACHE_MS = 1_000
@@ -38,7 +42,9 @@ class PartitionService:
         time: TimeServices,
         txn_opener: TransactionOpener,
         now_ms: Callable[[], int],
+        pacer: CommitPacer,
     ) -> None:
+        self.shorten_rounds = pacer.shorten_rounds
         self._cluster = cluster
         self._topics = topics
         self._time = time
@@ -51,16 +57,34 @@ class PartitionService:
         self.remote_epochs = RemoteEpochs(cluster)
         self._rejections = ConfirmedRejections()
         self._retimers = Retimers(topics, time.schemas, now_ms)
-        self._partitions: dict[str, tuple[Topic, list[Partition | None]]] = {}
+        self._partitions: dict[str, tuple[Topic, dict[int, Partition]]] = {}
+        self._resolved, self._resolved_as_of = ResolvedTopics(), -1
         self._lagging_cache: dict[int, tuple[int, frozenset[int]]] = {}
 
     def get(self, topic: Topic, index: int) -> PartitionApi:
         cached = self._partitions.get(topic.name)
-        if cached is not None and cached[0] is topic and 0 <= index < len(cached[1]):
-            found = cached[1][index]
-            if found is not None:
-                return found
+        if cached is not None and cached[0] is topic and (found := cached[1].get(index)) is not None:
+            return found
         return self._make_partition(topic, index)
+
+    def get_resolved(self) -> ResolvedTopics:
+        if self._resolved_as_of != self._catalog.topic_change_count:
+            self._resolved.clear()  # Fetch states may still refer to it.
+            self._resolved, self._resolved_as_of = ResolvedTopics(self._resolve), self._catalog.topic_change_count
+        return self._resolved
+
+    def _resolve(self, key: str | bytes) -> ResolvedTopic | None:
+        try:
+            topic = self._topics.get(key) if isinstance(key, str) else self._topics.get_by_id(UUID(bytes=key))
+        except ShardingError:
+            return None
+        if (cached := self._partitions.get(topic.name)) is None or cached[0] is not topic:
+            return None
+        try:
+            check_producible(topic)
+        except ShardingError:
+            return ResolvedTopic(topic.name, cached[1])
+        return ResolvedTopic(topic.name, cached[1], cached[1])
 
     def get_leader(self, topic: Topic, index: int) -> tuple[int, int, Sequence[int]]:
         if topic.is_view:
@@ -135,10 +159,13 @@ class PartitionService:
     def forget(self, name: str) -> None:
         """Drop the cached partitions of a deleted topic."""
         self._partitions.pop(name, None)
+        self._resolved.clear()
 
     def clear_cache(self) -> None:
         """Drop all cached partitions, because they may refer to a shard that was closed or replaced."""
         self._partitions.clear()
+        self._resolved.clear()
+        self._resolved_as_of = -1
 
     def close(self) -> None:
         self._rejections.close()
@@ -175,11 +202,11 @@ class PartitionService:
         policy, retimer = TopicPolicy.from_configs(current.configs), self._retimers.get(current)
         partition = Partition(current, index, shard, chain, policy, self._rejections, self._txn_opener, retimer)
         cached = self._partitions.get(current.name)
-        partitions: list[Partition | None] = [None] * current.partition_count
-        if cached is not None and cached[0] is current:
-            partitions = cached[1]
-        partitions[index] = partition
-        self._partitions[current.name] = current, partitions
+        if cached is None or cached[0] is not current:
+            cached = self._partitions[current.name] = current, dict[int, Partition]()
+            for key in (current.name, current.topic_id.bytes):
+                self._resolved.pop(key, None)
+        cached[1][index] = partition
         return partition
 
 

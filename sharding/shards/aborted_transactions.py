@@ -38,6 +38,9 @@ class AbortedTransactions:
     def __len__(self) -> int:
         return len(self._lasts)
 
+    def ends_at_or_after(self, offset: int) -> bool:
+        return self._lasts[-1] >= offset if self._lasts else False
+
     def add(self, aborted: AbortedRange, stable_end: int) -> None:
         """Add an aborted transaction. `stable_end` is the last stable offset after its abort marker."""
         assert not self._lasts or aborted.last_offset > self._lasts[-1], (
@@ -53,6 +56,8 @@ class AbortedTransactions:
         """Return the aborted transactions with records or a marker in [offset, end_offset), by first offset."""
         row_count = len(self._stable)
         first = bisect_left(self._lasts, offset, 0, row_count)
+        if first == row_count:
+            return []
         end = min(bisect_left(self._stable, end_offset, first, row_count) + 1, row_count)
         # While one transaction stays open for a long time, thousands of later ones may begin and abort.
         rows = first + np.flatnonzero(np.array(self._firsts[first:end], np.int64) < end_offset)

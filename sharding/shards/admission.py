@@ -13,16 +13,19 @@ from store.encoding.compression import Compression
 from store.model.ticks import LatePolicy
 from store.records.batches import (
     CONTROL,
+    HEADER_BYTES,
     INFLATED_BYTES_MAX,
     LOG_APPEND_TIME,
     RECORD_BYTES_MIN,
     BatchHeader,
     TimeBounds,
     find_keyless_records,
+    make_header,
     time_bounds,
+    validate_batch,
 )
 
-from ..errors import InvalidRecordError, InvalidTimestampError, MessageTooLargeError
+from ..errors import InvalidRecordError, InvalidTimestampError, MessageTooLargeError, ShardingError
 from ..topics.configs import get_config, get_int_config, is_compacted, is_view_enabled, late_policy
 
 # The maximum decompressed size of a batch in a topic with a schema, views or `event.time.path`. Part of the work of
@@ -37,6 +40,9 @@ BRIEF_RECORDS_MAX = 10_000
 BRIEF_RECORDS_MAX_PURE = 1_000  # without the compiled kernel
 BRIEF_COMPRESSED_BYTES_MAX = 32 * 1024
 BRIEF_INFLATED_BYTES_MAX = 128 * 1024
+
+# The check of a larger compressed batch too often turns out not to be brief, and would be repeated.
+SMALL_BYTES_MAX = 8 * 1024
 
 KEYLESS_MESSAGE = "The topic is compacted, so every record needs a key."
 
@@ -106,6 +112,21 @@ def check_records(
     if rows:
         raise InvalidRecordError(KEYLESS_MESSAGE, rows)
     return times
+
+
+def try_check_small(policy: TopicPolicy, batch: memoryview) -> tuple[BatchHeader, int, int] | None:
+    """Return the header and time bounds of a small batch that passes `validate_batch` and `check_records`, or None."""
+    if not HEADER_BYTES < len(batch) <= policy.batch_bytes_max:
+        return None
+    if kernel.compiled is not None and (found := kernel.compiled.check_batch(batch, policy.is_compacted)):
+        return make_header(found[0]), found[1], found[2]
+    if len(batch) > SMALL_BYTES_MAX:
+        return None
+    try:
+        times = check_records(policy, batch, header := validate_batch(batch), is_brief=True)
+    except (store_errors.BatchError, ShardingError):
+        return None
+    return None if times is None else (header, *times)
 
 
 def check_header(policy: TopicPolicy, batch: memoryview, header: BatchHeader) -> None:

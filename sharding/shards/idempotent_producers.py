@@ -34,7 +34,7 @@ class RecentBatch(msgspec.Struct, array_like=True, frozen=True, gc=False):
     base_offset: int
 
 
-class ProducerSequence(msgspec.Struct, frozen=True):
+class ProducerSequence(msgspec.Struct, frozen=True, gc=False):
     """The fields of a batch header that idempotence checks use."""
 
     producer_id: int
@@ -101,11 +101,11 @@ def _with_mark(state: ProducerState, idle_since_ms: int) -> ProducerState:
 
 
 def _with_batch(state: ProducerState | None, batch: ProducerSequence, base_offset: int) -> ProducerState:
-    state = _with_epoch(state, batch.producer_id, batch.epoch)
-    recent = RecentBatch(batch.first_sequence, compute_last_sequence(batch), base_offset)
-    written_count = min(state.written_count + batch.record_count, SEQUENCES)
-    batches = (*state.batches[1 - RECENT_BATCHES_MAX :], recent)
-    return ProducerState(state.producer_id, state.epoch, written_count, batches)
+    first, count = batch.first_sequence, batch.record_count
+    batches = (RecentBatch(first, (first + count - 1) % SEQUENCES, base_offset),)
+    if state is not None and state.epoch == batch.epoch:
+        batches, count = state.batches[1 - RECENT_BATCHES_MAX :] + batches, state.written_count + count
+    return ProducerState(batch.producer_id, batch.epoch, count if count < SEQUENCES else SEQUENCES, batches)
 
 
 def compute_last_sequence(batch: ProducerSequence) -> int:
@@ -129,8 +129,19 @@ class ProducerTable:
 
     def add(self, batch: ProducerSequence, base_offset: int, pinned: Container[int] = ()) -> None:
         """Record a committed batch that the leader has validated. Producers in `pinned` are never evicted."""
-        self._table[batch.producer_id] = _with_batch(self._table.pop(batch.producer_id, None), batch, base_offset)
-        self._evict_oldest(pinned)
+        before = self._table.pop(batch.producer_id, None)
+        self._table[batch.producer_id] = _with_batch(before, batch, base_offset)
+        if before is None:
+            self._evict_oldest(pinned)
+
+    def try_replace(self, before: ProducerState | None, after: ProducerState) -> bool:
+        """Record a committed batch by its result, unless the producer's state is no longer `before`."""
+        table, producer_id = self._table, after.producer_id
+        if before is None or table.get(producer_id) is not before:
+            return False
+        del table[producer_id]
+        table[producer_id] = after
+        return True
 
     def begin_epoch(self, producer_id: int, epoch: int, pinned: Container[int] = ()) -> None:
         """Set a producer's epoch after its transaction has ended. Producers in `pinned` are never evicted."""
@@ -166,8 +177,8 @@ class PendingProducers:
 
     def __init__(self, committed: ProducerTable) -> None:
         self._committed = committed
-        # By producer id: its state including the pending changes, and the number of those changes.
-        self._pending: dict[int, tuple[ProducerState, int]] = {}
+        # By producer id: its state before the pending changes, and after each of them.
+        self._pending: dict[int, list[ProducerState | None]] = {}
 
     @property
     def is_empty(self) -> bool:
@@ -182,28 +193,35 @@ class PendingProducers:
 
         Raises: InvalidProducerEpochError, OutOfOrderSequenceError, DuplicateSequenceError.
         """
-        if (found := self._pending.get(batch.producer_id)) is not None:
-            return found[0].find_duplicate(batch)
-        producer = self._committed.get(batch.producer_id)
+        states = self._pending.get(batch.producer_id)
+        producer = states[-1] if states else self._committed.get(batch.producer_id)
         return None if producer is None else producer.find_duplicate(batch)
 
+    def admit(self, batch: ProducerSequence, base_offset: int) -> RecentBatch | None:
+        """Add a batch unless `find_duplicate` returns one or raises, which this method then does too."""
+        states = self._pending.get(batch.producer_id) or [self._committed.get(batch.producer_id)]
+        if (producer := states[-1]) is not None and (duplicate := producer.find_duplicate(batch)) is not None:
+            return duplicate
+        states.append(_with_batch(producer, batch, base_offset))
+        self._pending[batch.producer_id] = states
+        return None
+
     def add(self, batch: ProducerSequence, base_offset: int) -> None:
-        state, count = self._pending.get(batch.producer_id) or (self._committed.get(batch.producer_id), 0)
-        self._pending[batch.producer_id] = _with_batch(state, batch, base_offset), count + 1
+        states = self._pending.setdefault(batch.producer_id, [self._committed.get(batch.producer_id)])
+        states.append(_with_batch(states[-1], batch, base_offset))
 
     def begin_epoch(self, producer_id: int, epoch: int) -> None:
-        state, count = self._pending.get(producer_id) or (self._committed.get(producer_id), 0)
-        self._pending[producer_id] = _with_epoch(state, producer_id, epoch), count + 1
+        states = self._pending.setdefault(producer_id, [self._committed.get(producer_id)])
+        states.append(_with_epoch(states[-1], producer_id, epoch))
 
-    def on_committed(self, producer_id: int) -> None:
-        """Record that one pending change of the producer has been committed and is now in the committed table."""
-        if (found := self._pending.get(producer_id)) is None:
-            return
-        producer, count = found
-        if count == 1:
+    def on_committed(self, producer_id: int) -> tuple[ProducerState | None, ProducerState] | None:
+        """Remove the producer's oldest pending change, if it has one, and return its states before and after."""
+        if (states := self._pending.get(producer_id)) is None:
+            return None
+        if len(states) == 2:
             del self._pending[producer_id]
-        else:
-            self._pending[producer_id] = producer, count - 1
+        before, after = states.pop(0), states[0]
+        return after and (before, after)
 
     def clear(self) -> None:
         """Discard all pending changes, which may never be committed once leadership has ended."""

@@ -84,6 +84,10 @@ class OpenTransactions:
     def oldest(self) -> OpenTransaction | None:
         return next(iter(self._open.values()), None)
 
+    def may_hide(self, offset: int) -> bool:
+        """Return whether the isolation level can matter for a read from `offset` to the end."""
+        return bool(self._open) or self.aborted.ends_at_or_after(offset)
+
     def find_first_offset(self, producer_id: int) -> int | None:
         """Return the first offset of the producer's open transaction, or None if it has no records here."""
         return None if (existing := self._open.get(producer_id)) is None else existing.first_offset

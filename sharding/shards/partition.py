@@ -14,6 +14,7 @@ import msgspec
 
 from store.model.events import TIMESTAMP_MS_MIN
 from store.records.batches import (
+    CODEC_MASK,
     TRANSACTIONAL,
     BatchHeader,
     TimeBounds,
@@ -46,6 +47,7 @@ from ..errors import (
     OutOfOrderSequenceError,
     OverloadedError,
     PolicyViolationError,
+    ShardingError,
     StorageFullError,
     UnknownLeaderEpochError,
     UnknownPartitionError,
@@ -53,7 +55,7 @@ from ..errors import (
 )
 from ..topics.configs import get_config, has_idle_advance
 from .aborted_transactions import AbortedTransactions
-from .admission import TopicPolicy, check_records, check_times
+from .admission import TopicPolicy, check_records, check_times, try_check_small
 from .commands.splits import RaiseLogStart
 from .describe_producers import describe_producers
 from .event_times import find_by_timestamp
@@ -197,6 +199,8 @@ class Partition:
     ) -> None:
         if not self._shard.is_leader:
             raise self._make_not_leader_error()
+        if client_id is None or membership is not None:  # Inserts and transactions wait for each commit.
+            self._shard.shorten_rounds()
         try:
             self._admit(batch, acks, now_ms, on_done, client_id, membership)
         except CHANGING_REJECTIONS as error:
@@ -204,6 +208,34 @@ class Partition:
                 self._shard.has_schema_rejection = True
             if not self._shard.acknowledge_retry(self._chain.newest, batch.header, cast("OnDone", on_done)):
                 raise
+
+    def try_append(self, content: memoryview, acks: int, now_ms: int, on_done: OnDone, client_id: str) -> bool:
+        """Implement `ShortPaths`. Each condition stands for a rule of `_admit` or of the Produce handler."""
+        shard, chain, policy = self._shard, self._chain, self._policy
+        if policy.is_retimed or policy.is_log_append_time or not shard.is_leader or shard.is_clock_due(now_ms):
+            return False
+        if (checked := try_check_small(policy, content)) is None:
+            return False
+        header, least_ms, greatest_ms = checked
+        split, producer_id = chain.splits[-1], header.producer_id
+        if (
+            header.attributes & ~CODEC_MASK
+            or now_ms - least_ms > policy.before_max_ms
+            or greatest_ms - now_ms > policy.after_max_ms
+            or (policy.is_rejecting_late and least_ms <= split.admitted_fence_ms)
+            or split.topic_id in shard.record_delays_ms
+            or producer_id in chain.transactions.admitted
+        ):
+            return False
+        if greatest_ms != header.max_timestamp_ms:
+            header = stamp_max_timestamp(content, header, greatest_ms)
+        base_offset = split.next_offset
+        try:
+            shard.append(chain, content, header, least_ms=least_ms, acks=acks, on_done=on_done)
+        except ShardingError:
+            return False
+        split.record_sender(base_offset, client_id, greatest_ms, now_ms)
+        return True
 
     def _admit(
         self,
@@ -256,12 +288,9 @@ class Partition:
                 raise
             self._rejections.reject(self._shard, error, callback)
             return
-        split.last_append_ms = now_ms
         if batch.retiming is not None and split.next_offset != base_offset:
             batch.retiming.on_admitted()
-        split.record_sender(base_offset, client_id)
-        if header.max_timestamp_ms > split.newest_sent[0]:
-            split.newest_sent = header.max_timestamp_ms, client_id
+        split.record_sender(base_offset, client_id, header.max_timestamp_ms, now_ms)
 
     def _defer_append(
         self, batch: CheckedBatch, membership: TxnMembership | None, retry: Callable[[], None], on_done: OnDone
@@ -307,6 +336,26 @@ class Partition:
             # The client got this offset from a leader, possibly from this node's successor.
             return self._read_confirmed(offset, bytes_max, is_committed_only=is_committed_only)
         return self.read_replica(offset, bytes_max, is_committed_only=is_committed_only)
+
+    def read_tail(self, offset: int, leader_epoch: int, bytes_max: int) -> FetchResult | None:
+        """Implement `ShortPaths`. Each condition stands for a rule of `check_epoch` or of `read`."""
+        shard, chain = self._shard, self._chain
+        split, group = chain.splits[-1], shard.group
+        end, log_start = split.committed_offset, split.log_start
+        if (
+            not shard.is_leader
+            or chain.is_dropped
+            or offset < log_start
+            or (leader_epoch != split.epoch_base + group.term - split.open_term and leader_epoch != -1)
+            or chain.transactions.may_hide(offset)
+        ):
+            return None
+        if offset == end:
+            return FetchResult((), 0, end, end, log_start)
+        if chain.erasures or offset < shard.history.compacted_end(split.topic_id, split.partition):
+            return None
+        records = chain.index.read_tail(offset, bytes_max, group.read)
+        return None if records is None else FetchResult((records,), len(records), end, end, log_start)
 
     async def _read_confirmed(self, offset: int, bytes_max: int, *, is_committed_only: bool) -> FetchResult:
         await self.confirm_leadership()

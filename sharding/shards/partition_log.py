@@ -13,7 +13,14 @@ from store.limits.read_limit import charge_read
 from store.model.blocks import Int32Array, Int64Array
 from store.model.byte_spans import Spans
 from store.model.events import Record
-from store.records.batches import BatchHeader, RecordPositions, locate_records, read_header, split_batches
+from store.records.batches import (
+    BatchHeader,
+    RecordPositions,
+    locate_records,
+    read_header,
+    split_batches,
+    try_locate_plain,
+)
 from store.records.erasures import Erasure, erased_rows, erasure_end_offset, parse_if_erasable
 from store.records.picker import Part, RecordPicker
 from store.records.tables import Headers, RecordTable, table_to_records
@@ -31,6 +38,7 @@ COLUMN_BYTES = 72
 DECODED_BATCH_BYTES = 1_700
 # The number of bytes that are searched for erased records in one step.
 SEARCHED_BYTES = 1 << 20
+TAIL_BYTES_MAX = 256 << 10
 
 BatchKey = tuple[bytes, int, int]
 
@@ -127,6 +135,17 @@ class PartitionLog:
 
     def watch(self, on_change: Callable[[], None]) -> Callable[[], None]:
         return self._shard.watch(self.chain, on_change)
+
+    def try_locate_tail(self, offset: int) -> RecordPositions | None:
+        """Locate all records from the batch that contains `offset`, if they are few, stable and plain."""
+        chain, shard = self.chain, self._shard
+        if chain.transactions.has_records or offset < shard.history.compacted_end(*self._key):
+            return None
+        try:
+            tail = chain.index.read_tail(offset, TAIL_BYTES_MAX, shard.group.read)
+        except SegmentReleasedError:
+            return None
+        return None if tail is None else try_locate_plain(tail)
 
     async def read_batches(
         self, offset: int, bytes_max: int, end_offset: int | None = None

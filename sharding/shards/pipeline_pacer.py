@@ -38,19 +38,19 @@ class PipelinePacer:
         self._arrival_count = self._overlap_count = self._round_count = 0
         self._has_timed_out = False
 
-    def count_arrival(self, propose: Callable[[], None], *, is_overlapping: bool) -> None:
-        """Count a queued batch. It is overlapping if its shard has other uncommitted commands."""
+    def count_arrivals(self, propose: Callable[[], None], count: int, overlap_count: int) -> None:
+        """Count queued batches, of which `overlap_count` found other commands of their shard uncommitted."""
         loop = asyncio.get_running_loop()
         self._arrived_s = now_s = loop.time()
         if now_s >= self._check_s:
             self._check(now_s)
-        self._arrival_count += 1
-        self._overlap_count += is_overlapping
+        self._arrival_count += count
+        self._overlap_count += overlap_count
         if self._depth is None:
             return
-        self._round_count += 1
+        self._round_count += count
         self._held[propose] = None
-        if self._round_count == self._depth:
+        if 0 < self._depth <= self._round_count:
             self._has_timed_out = False
             self._release()
         elif self._timer is None:

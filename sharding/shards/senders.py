@@ -25,7 +25,7 @@ class RecentSenders:
             return
         self._last_id = client_id
         if len(self._offsets) >= SENDERS_MAX:
-            del self._offsets[0], self._client_ids[0]
+            del self._offsets[: SENDERS_MAX // 16], self._client_ids[: SENDERS_MAX // 16]
         self._offsets.append(offset)
         self._client_ids.append(client_id and _share(client_id[:CLIENT_ID_LENGTH_MAX]))
 

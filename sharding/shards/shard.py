@@ -35,7 +35,6 @@ from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from itertools import starmap
 from time import perf_counter_ns
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -73,7 +72,7 @@ from .commands.append import Append
 from .commands.clock import RecordArrivalTime
 from .commands.command import COMMAND_HEAD, Command, CommandPosition
 from .commands.table import COMMANDS, CommandTable, decode_body, encode
-from .commit_pacer import HELD_BATCHES_MAX, HELD_BYTES_MAX, CommitPacer
+from .commit_pacer import CommitPacer
 from .decompression_budget import DecompressionBudget
 from .disk_allowance import DiskAllowance
 from .idempotent_producers import ProducerSequence
@@ -166,7 +165,7 @@ class _ProposedEntry:
 class Shard:
     """One replica of a shard. Implements `raft.interfaces.StateMachine`; only its event loop changes the state."""
 
-    def __init__(  # noqa: PLR0913 - all but one are keyword-only
+    def __init__(  # noqa: PLR0913, PLR0915 - all but one are keyword-only, and each field is a statement
         self,
         shard_id: int,
         *,
@@ -199,6 +198,10 @@ class Shard:
         self._is_flush_due = False
         # Whether the queue must not wait for a round of the pacer.
         self._is_urgent = False
+        # Whether the log accepted writes when a queued batch arrived in this loop iteration. Later ones join its entry.
+        self._is_log_checked = False
+        # The batches of which the pacer has yet to learn, and how many of them found other commands uncommitted.
+        self._arrival_count = self._overlap_count = 0
         self._entries: deque[_ProposedEntry] = deque()
         self.commits = LatencyHistogram()
         self._unpersisted: deque[_ProposedEntry] = deque()
@@ -414,38 +417,29 @@ class Shard:
         if is_full and not is_promised and not self.is_duplicate(split, header):
             self.rejection_count += bool(self.disk_error)
             self.check_space(split.topic_id)
-        if header.producer_id >= 0:
+        base_offset = split.next_offset
+        if (producer_id := header.producer_id) >= 0:
             # Check this before the sequence. After a batch that the log rejected, the next one would be out of order.
             # The producer would then start a new epoch, in which its earlier writes are no longer deduplicated.
-            self._check_log_accepts()
-            sequenced = ProducerSequence(
-                header.producer_id, header.producer_epoch, header.base_sequence, header.record_count
-            )
-            duplicate = split.admission.find_duplicate(sequenced)
-            if duplicate is not None:
+            if not self._is_log_checked:
+                self._check_log_accepts()
+            sequenced = ProducerSequence(producer_id, header.producer_epoch, header.base_sequence, header.record_count)
+            if (duplicate := split.admission.admit(sequenced, base_offset)) is not None:
                 self._acknowledge_duplicate(split, duplicate.base_offset, on_done)
                 return
-        base_offset = split.next_offset
-        epoch = split.epoch_base + self.term - split.open_term
+            self._is_log_checked = True
+        split.next_offset = base_offset + header.last_offset_delta + 1
+        epoch, greatest_ms = split.epoch_base + self.term - split.open_term, header.max_timestamp_ms
         stamp(batch, base_offset, epoch)
         append = Append(
-            split.topic_id,
-            split.partition,
-            split.number,
-            base_offset,
-            epoch,
-            least_ms,
-            header.max_timestamp_ms,
-            batch,
-            header,
+            split.topic_id, split.partition, split.number, base_offset, epoch, least_ms, greatest_ms, batch, header
         )
-        split.admit(append)
         self.disk_allowance.remaining_bytes -= len(batch) * self.disk_allowance.record_cost
-        parts = append.encode_head(), batch
-        is_overlapping = not self.is_idle
-        self._enqueue(_PendingCommand(append, acks, on_done, parts, len(parts[0]) + len(batch)))
-        if self._pacer is not None:
-            self._pacer.pipelines.count_arrival(self._end_round, is_overlapping=is_overlapping)
+        head = append.encode_head()
+        self._arrival_count += 1
+        if self._queued or self._entries:
+            self._overlap_count += 1
+        self._enqueue(_PendingCommand(append, acks, on_done, (head, batch), len(head) + len(batch)))
 
     @contextmanager
     def one_entry(self) -> Generator[None]:
@@ -610,17 +604,24 @@ class Shard:
             self._call_soon(self._flush)
 
     def _flush(self) -> None:
-        self._is_flush_due = False
+        if self._arrival_count and self._pacer is not None:
+            commands = (one.command for one in self._queued[-self._arrival_count :])
+            partitions = ((one.topic_id, one.partition) for one in commands if isinstance(one, Append))
+            self._pacer.count_arrivals(self._end_round, partitions, self._arrival_count, self._overlap_count)
+        self._arrival_count = self._overlap_count = 0
+        self._is_flush_due = self._is_log_checked = False
         if self._queued and not self.group.is_writing and not self._try_hold():
             self._propose()
 
     def _try_hold(self) -> bool:
         """Leave a queue of a few small batches to the end of the pacer's round, if there is one."""
-        is_small = len(self._queued) < HELD_BATCHES_MAX and self._queued_bytes < HELD_BYTES_MAX
-        if self._pacer is None or self._is_urgent or not is_small:
+        if self._pacer is None or self._is_urgent:
             return False
-        last = self._queued[-1].command
-        return isinstance(last, Append) and self._pacer.hold(self._end_round, (last.topic_id, last.partition))
+        return self._pacer.hold(self._end_round, len(self._queued), self._queued_bytes)
+
+    def shorten_rounds(self) -> None:
+        if self._pacer is not None:
+            self._pacer.shorten_rounds()
 
     def _end_round(self) -> None:
         self._is_urgent = bool(self._queued)
@@ -633,7 +634,7 @@ class Shard:
 
     def _propose(self) -> None:
         pending, size = self._queued, self._queued_bytes
-        self._queued, self._queued_bytes, self._is_urgent = [], 0, False
+        self._queued, self._queued_bytes, self._is_urgent, self._is_log_checked = [], 0, False, False
         try:
             proposal = self.group.propose(_build_entry_body(pending))
         except RaftError as error:
@@ -879,8 +880,9 @@ class Shard:
         read = self.group.read
         views: list[memoryview] = []
         end_offset = chain.newest.committed_offset if end_offset is None else end_offset
-        if tail := chain.index.find_tail(offset, bytes_max, end_offset, SEPARATE_READS_MAX):
-            return [*starmap(read, tail)]
+        is_to_end = end_offset >= chain.index.end_offset
+        if is_to_end and (tail := chain.index.read_tail(offset, min(bytes_max, COPIED_BYTES_MAX), read)):
+            return [tail]
         for segment, positions, lengths in chain.index.columns(offset, bytes_max, end_offset):
             first, count = positions[0], len(positions)
             span = positions[-1] + lengths[-1] - first
@@ -906,6 +908,9 @@ def _build_entry_body(pending: Sequence[_PendingCommand]) -> list[Buffer]:
     body: list[Buffer] = []
     small: list[Buffer] = []
     for one in pending:
+        if one.size < COPIED_BYTES_MAX:
+            small += one.parts
+            continue
         for part in one.parts:
             if len(part) < COPIED_BYTES_MAX:
                 small.append(part)

@@ -177,7 +177,8 @@ class Chain:
         Records removed by DeleteRecords still count until retention removes them.
         """
         newest = self.splits[-1]
-        return max(self.transactions.stable_end(newest.committed_offset), newest.retained_from)
+        end = self.transactions.stable_end(newest.committed_offset)
+        return end if end > newest.retained_from else newest.retained_from
 
     @property
     def last_stable_offset(self) -> int:

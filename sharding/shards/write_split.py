@@ -261,19 +261,23 @@ class WriteSplit:
 
     def commit(self, append: DataBatch, pinned: Container[int] = ()) -> None:
         """Apply a committed data batch, making its records visible. Producers in `pinned` are never evicted."""
-        header = append.header
-        base_offset = append.base_offset
+        # This runs for every batch on every replica. A comparison takes a tenth of the time of `min` and `max`.
+        header, base_offset, greatest_ms = append.header, append.base_offset, append.greatest_ms
         self._advance(append, base_offset + header.last_offset_delta + 1)
-        self.least_ms = min(self.least_ms, append.least_ms)
-        greatest_ms = append.greatest_ms
-        self.split_greatest_ms = max(self.split_greatest_ms, greatest_ms)
+        if append.least_ms < self.least_ms:
+            self.least_ms = append.least_ms
+        if greatest_ms > self.split_greatest_ms:
+            self.split_greatest_ms = greatest_ms
         if not header.attributes & TRANSACTIONAL:
-            self.greatest_ms = max(self.greatest_ms, greatest_ms)
+            if greatest_ms > self.greatest_ms:
+                self.greatest_ms = greatest_ms
             self.aborts = None
         self.record_count += header.record_count
-        if header.producer_id >= 0:
-            self.producers.add(append.sequenced, base_offset, pinned)
-            self.admission.on_committed(header.producer_id)
+        if (producer_id := header.producer_id) >= 0:
+            # The leader has already computed the producer's next state.
+            change = self.admission.on_committed(producer_id)
+            if change is None or not self.producers.try_replace(change[0], change[1]):
+                self.producers.add(append.sequenced, base_offset, pinned)
 
     def commit_marker(
         self, mark: MarkerBatch, greatest_ms: int, pinned: Container[int], *, is_empty_in_epoch: bool
@@ -304,7 +308,8 @@ class WriteSplit:
         )
         assert self.target is None, f"{command} was committed after its split was closed."
         self.committed_offset = end_offset
-        self.next_offset = max(self.next_offset, end_offset)
+        if end_offset > self.next_offset:
+            self.next_offset = end_offset
         epochs = self.epochs
         if not epochs or epochs[-1][0] != command.leader_epoch:
             assert not epochs or epochs[-1][0] < command.leader_epoch, (
@@ -313,8 +318,12 @@ class WriteSplit:
             epochs.append((command.leader_epoch, base_offset))
         self.size_bytes += len(command.batch)
 
-    def record_sender(self, offset: int, client_id: str | None) -> None:
+    def record_sender(self, offset: int, client_id: str | None, greatest_ms: int, now_ms: int) -> None:
+        """Note who has sent the batch at `offset`, and when."""
+        self.last_append_ms = now_ms
         self.senders.add(offset, client_id)
+        if greatest_ms > self.newest_sent[0]:
+            self.newest_sent = greatest_ms, client_id
 
     def find_sender(self, offset: int) -> str | None:
         """Return the id of the Kafka client that produced the record at `offset`, if it is known."""

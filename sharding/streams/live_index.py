@@ -75,6 +75,7 @@ class PartitionReader(Protocol):
     async def read_batches(
         self, offset: int, bytes_max: int, end_offset: int | None = None
     ) -> list[tuple[memoryview, BatchHeader]]: ...
+    def try_locate_tail(self, offset: int) -> RecordPositions | None: ...
     def measure_bytes(self, offset: int, end_offset: int) -> int: ...
     def find_hidden(self, offset: int, end_offset: int) -> HiddenBatches: ...
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]: ...
@@ -120,8 +121,15 @@ class EventBounds:
         return self.last_offset < cut_offset and self.last_ms <= watermark_ms
 
 
-Chunk = Sequence[tuple[memoryview | None, BatchHeader]]
-"""Batches with their headers. A batch is None if it has no events (a marker or an aborted batch)."""
+Chunk = Sequence[tuple[memoryview | None, BatchHeader]] | RecordPositions
+"""Batches with their headers, or their records. A batch is None if it has no events (a marker or an aborted batch)."""
+
+
+def measure_chunk(chunk: Chunk) -> tuple[int, int]:
+    """Return the number of records and their stored size."""
+    if isinstance(chunk, RecordPositions):
+        return len(chunk.offsets), len(chunk.payload)
+    return sum(header.record_count for _, header in chunk), sum(header.length_bytes for _, header in chunk)
 
 
 class LivePartition:
@@ -194,6 +202,8 @@ class LivePartition:
         return self._index.count
 
     async def next_chunk(self) -> Chunk:
+        if (located := self.log.try_locate_tail(self.indexed_offset)) is not None:
+            return located
         found = await self.log.read_batches(self.indexed_offset, CHUNK_BYTES, self.log.stable_offset)
         if not found:
             return ()
@@ -211,9 +221,8 @@ class LivePartition:
 
     def try_decode_inline(self, chunk: Chunk) -> DecodedEvents | None:
         """Decode a small chunk on the event loop, or return None if that would take too long."""
-        if sum(header.record_count for _, header in chunk) > INLINE_RECORDS_MAX:
-            return None
-        if sum(header.length_bytes for _, header in chunk) > INLINE_BYTES_MAX:
+        count, size_bytes = measure_chunk(chunk)
+        if count > INLINE_RECORDS_MAX or size_bytes > INLINE_BYTES_MAX:
             return None
         return self._try_decode(chunk, INLINE_BYTES_MAX)
 
@@ -650,6 +659,8 @@ def _locate_chunk(chunk: Chunk, inflated_bytes_max: int) -> tuple[RecordPosition
 
     Return None if the chunk exceeds a limit that is lower than INFLATED_BYTES_MAX.
     """
+    if isinstance(chunk, RecordPositions):
+        return chunk, 0, chunk.offsets.item(-1) + 1
     is_brief = inflated_bytes_max < INFLATED_BYTES_MAX
     payloads: list[tuple[memoryview, BatchHeader]] = []
     record_count = decompressed_bytes = 0

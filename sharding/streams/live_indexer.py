@@ -7,7 +7,7 @@ a worker thread. Until a reader or a tick needs them, new records are gathered i
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from uuid import UUID
 from weakref import WeakKeyDictionary
@@ -22,7 +22,7 @@ from store.index.tick_emission import Ledger
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardingError, UnknownTopicIdError
 from ..shards.partition_log import DecodedBatchCache, PartitionLog
 from ..shards.shard import Shard
-from .live_index import LivePartition, LiveTopic, PartitionReader
+from .live_index import CHUNK_BYTES, Chunk, DecodedEvents, LivePartition, LiveTopic, PartitionReader, measure_chunk
 from .local_topics import LocalTopic, LocalTopics
 from .views.visible_ticks import VisibleTicks
 
@@ -31,6 +31,8 @@ SLICE_MS = 2
 AWAITED_SLICE_MS = 8
 # While queries of further topics wait, a slice is as long as the rest of the last iteration, up to this limit.
 QUEUED_SLICE_MS_MAX = 40
+# One call of a thread decodes at most this many chunks, and takes no further one after `CHUNK_BYTES`.
+JOINT_CHUNKS_MAX = 8
 # A failed index is rebuilt after this delay, which doubles with each further failure.
 REBUILD_PAUSE_S = 1.0
 REBUILD_PAUSE_MAX_S = 60.0
@@ -286,11 +288,7 @@ class LiveIndexer:
     async def _feed(self, topic: LiveTopic, slice_ms: int) -> None:
         """Index one chunk from each partition that has new records, then emit the ticks that are fully indexed."""
         try:
-            for partition in topic.take_due():
-                if partition.log.exists and partition.lag:
-                    await self._index_chunk(topic, partition)
-                topic.finish_chunk(partition)
-                await self._yield_if_due(slice_ms)
+            await self._index_due(topic, slice_ms)
             while topic.emit_next():
                 await self._yield_if_due(slice_ms)
         except Exception as error:
@@ -310,18 +308,44 @@ class LiveIndexer:
             if (local := self._topics.by_id.get(topic_id)) is not None:
                 self._schedule_rebuild(local)
 
-    async def _index_chunk(self, topic: LiveTopic, partition: LivePartition) -> None:
-        if topic.topic_id in self._paused:
-            return
-        self.on_resized(topic.topic_id)
-        chunk = await partition.next_chunk()
-        events = partition.try_decode_inline(chunk)
-        if events is None:
-            events = await anyio.to_thread.run_sync(partition.decode, chunk, limiter=self._limiter)
+    async def _index_due(self, topic: LiveTopic, slice_ms: int) -> None:
+        """Decode small chunks at once, and the others together, because a thread's result waits for a busy loop."""
+        large: dict[LivePartition, Chunk] = {}
+        large_bytes = 0
+        for partition in topic.take_due():
+            if partition.log.exists and partition.lag and topic.topic_id not in self._paused:
+                chunk = await partition.next_chunk()
+                if (events := partition.try_decode_inline(chunk)) is not None:
+                    await self._insert(topic, partition, chunk, events)
+                else:
+                    large[partition] = chunk
+                    large_bytes += max(measure_chunk(chunk)[1], CHUNK_BYTES // JOINT_CHUNKS_MAX)
+            if partition not in large:
+                topic.finish_chunk(partition)
+            elif large_bytes >= CHUNK_BYTES:
+                await self._index_in_thread(topic, large, slice_ms)
+                large, large_bytes = {}, 0
+            await self._yield_if_due(slice_ms)
+        if large:
+            await self._index_in_thread(topic, large, slice_ms)
+
+    async def _index_in_thread(self, topic: LiveTopic, chunks: Mapping[LivePartition, Chunk], slice_ms: int) -> None:
+        def decode() -> list[DecodedEvents]:
+            return [partition.decode(chunk) for partition, chunk in chunks.items()]
+
+        decoded = await anyio.to_thread.run_sync(decode, limiter=self._limiter)
+        self._slice_start_s = self._monotonic()
+        for (partition, chunk), events in zip(chunks.items(), decoded, strict=True):
+            await self._insert(topic, partition, chunk, events)
+            topic.finish_chunk(partition)
+            await self._yield_if_due(slice_ms)
+
+    async def _insert(self, topic: LiveTopic, partition: LivePartition, chunk: Chunk, events: DecodedEvents) -> None:
         if events.lacking_schemas and await self._topics.schemas.wait_for_any(events.lacking_schemas):
             events = await anyio.to_thread.run_sync(partition.decode, chunk, limiter=self._limiter)
         topic.counts.add(len(events.offsets), events.faults)
         partition.insert(events)
+        self.on_resized(topic.topic_id)
 
     async def _yield_if_due(self, slice_ms: int) -> None:
         """Yield to the event loop if the time slice is used up."""

@@ -526,7 +526,7 @@ class TimeServices:
 
         previous_append_ms = 0
 
-        def on_append(split: WriteSplit, _append: Append, _at: CommandPosition) -> None:
+        def on_append(split: WriteSplit, append: Append, _at: CommandPosition) -> None:
             nonlocal previous_append_ms
             previous_append_ms = split.last_append_ms
             if not shard.is_leader:
@@ -536,6 +536,8 @@ class TimeServices:
                 self.notifier.on_activity(split.topic_id, shard.shard_id)
             self.timekeeper.on_append(split)
             self.sealer.on_append(split)
+            if self.holds is not None:
+                self.holds.on_append(append)
 
         def on_delivered(command: Delivered, _result: object, _at: CommandPosition) -> None:
             """Undo the effect of the preceding append on idleness, because the channel's watermark speaks for it."""
@@ -574,7 +576,6 @@ class TimeServices:
         ]
         if (holds := self.holds) is not None:
             self._unsubscribers += [
-                shard.observe_appends(lambda _split, append, _at: holds.on_append(append)),
                 shard.observe_commands(ReportOutage, lambda report, _, at: holds.outages.on_report(shard, report, at)),
                 shard.observe_commands(ReportRejections, lambda one, _, at: holds.outages.on_report(shard, one, at)),
             ]

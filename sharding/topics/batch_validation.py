@@ -9,6 +9,10 @@ import anyio.to_thread
 from store.records.batches import BatchHeader, validate_batch
 
 from ..api.partitions import CheckedBatch, PartitionApi
+from ..api.topics import OFFSETS_TOPIC, Topic
+from ..errors import InvalidTopicError
+from .materialized_rules import check_not_materialized
+from .schemas_topic import check_client_write
 
 # How long a batch waits for the writer schemas from which its event times are read.
 SCHEMA_WAIT_S: Final = 5.0
@@ -42,3 +46,11 @@ async def check_in_thread(
         deadline_s = deadline_s or anyio.current_time() + SCHEMA_WAIT_S
         if anyio.current_time() >= deadline_s or not await batch.retiming.wait_for_schemas(deadline_s):
             return batch
+
+
+def check_producible(topic: Topic) -> None:
+    """Raise a ShardingError if only the node itself writes to the topic."""
+    if topic.name == OFFSETS_TOPIC:
+        raise InvalidTopicError(f"Cannot produce to the internal topic {topic.name!r}.")
+    check_client_write(topic.name, topic.configs)
+    check_not_materialized(topic, "write to")

@@ -37,7 +37,7 @@ static uint32_t extend_by_table(CrcTable table, uint32_t crc, Cursor from) {
 }
 
 #if HAS_CARRYLESS
-#define CAN_FOLD (__builtin_cpu_supports("pclmul") && __builtin_cpu_supports("sse4.1"))
+#define CAN_FOLD (__builtin_cpu_supports("pclmul") && __builtin_cpu_supports("sse4.2"))
 #define CARRYLESS __attribute__((target("pclmul,sse4.1")))
 
 /* Fold a 128-bit remainder forward by the distance that the constants encode, and XOR it with the data there. */
@@ -85,8 +85,17 @@ CARRYLESS static uint32_t extend_by_folding(uint32_t crc, Cursor from) {
     for (; from.end - from.at >= 16; from.at += 16) rest = fold(rest, by_128, load(from.at));
     return reduce(fold_tail(rest, by_128, from.end, (int)(from.end - from.at)), by_128);
 }
+
+__attribute__((target("sse4.2"))) static uint32_t extend_crc32c_in_hardware(uint32_t crc, Cursor from) {
+    for (uint64_t word; from.end - from.at >= 8; from.at += 8) {
+        memcpy(&word, from.at, 8);
+        crc = (uint32_t)_mm_crc32_u64(crc, word);
+    }
+    return extend_by_table(CRC32C_TABLE, crc, from);
+}
 #else
 #define CAN_FOLD false
+static uint32_t extend_crc32c_in_hardware(uint32_t crc, Cursor from) { return (void)from, crc; }
 static uint32_t extend_by_folding(uint32_t crc, Cursor from) { return (void)from, crc; }
 #endif
 
@@ -100,7 +109,8 @@ static uint32_t extend_crc(uint32_t crc, Cursor from) {
 }
 
 uint32_t compute_crc32c(const uint8_t *start, const uint8_t *end) {
-    return ~extend_by_table(CRC32C_TABLE, UINT32_MAX, (Cursor){start, end});
+    Cursor all = {start, end};
+    return ~(is_folding ? extend_crc32c_in_hardware(UINT32_MAX, all) : extend_by_table(CRC32C_TABLE, UINT32_MAX, all));
 }
 
 void prepare_crc(void) {

@@ -21,8 +21,9 @@
  *     sum_column the same for an entire column                                  store/model/segment_sums.py
  *     sum_leaves merge the aggregates of leaves of the time index               store/index/leaves.py
  *
- * `check_header` and `bound_times` validate a small produced batch (store/records/batches.py). `decode_produce` and
- * `encode_produce` convert the messages of Kafka's Produce API (gateway/wire/compiled_produce.py).
+ * `check_header`, `bound_times` and `check_batch` validate a small produced batch (store/records/batches.py).
+ * `decode_produce` and `encode_produce` convert the messages of Kafka's Produce API (gateway/wire/compiled_produce.py).
+ * `read_tail` joins the last batches of a partition (store/records/offset_index.py).
  * `fill_masks` evaluates query conditions on blocks (store/runs/predicate_masks.py).
  * `StringTable` is the dictionary of a string column, whose strings `expand_strings`, `measure_texts` and
  * `hash_strings` read (store/model/dictionaries.py).
@@ -50,8 +51,11 @@
 static PyMethodDef FUNCTIONS[] = {
     {"scan", kernel_scan, METH_VARARGS, NULL},
     {"scan_batches", kernel_scan_batches, METH_VARARGS, NULL},
+    {"scan_plain", kernel_scan_plain, METH_O, NULL},
     {"scan_headers", kernel_scan_headers, METH_VARARGS, NULL},
     {"check_header", kernel_check_header, METH_O, NULL},
+    {"check_batch", (PyCFunction)(void (*)(void))kernel_check_batch, METH_FASTCALL, NULL},
+    {"read_tail", (PyCFunction)(void (*)(void))kernel_read_tail, METH_FASTCALL, NULL},
     {"bound_times", kernel_bound_times, METH_O, NULL},
     {"decode_produce", kernel_decode_produce, METH_VARARGS, NULL},
     {"encode_produce", kernel_encode_produce, METH_VARARGS, NULL},

@@ -4,7 +4,7 @@
 #include "kernel.h"
 
 enum { OLDEST = 3, LOG_START_FROM = 5, ERROR_DETAILS_FROM = 8, FLEXIBLE_FROM = 9, TOPIC_ID_FROM = 13, NEWEST = 13 };
-enum { UUID_BYTES = 16, ELEMENTS_MAX = 1024, RESPONSE_BYTES_MAX = 8192 };
+enum { UUID_BYTES = 16, ELEMENTS_MAX = 1024, RESPONSE_BYTES_MAX = 40960 };
 
 static bool check_version(int version) {
     if (version < OLDEST || version > NEWEST) PyErr_Format(PyExc_ValueError, "unsupported version %d", version);

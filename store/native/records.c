@@ -42,12 +42,12 @@ static bool read_record(Cursor *from, const uint8_t *payload, int64_t row[FIELDS
 }
 
 /* Validate all records. Unless `rows` is NULL, fill it with a column of `count` numbers for each field. */
-static bool read_records(Cursor from, int64_t count, int64_t last_delta, int64_t *rows, int64_t *least,
+static bool read_records(Cursor from, int64_t count, int64_t last_delta, bool needs_keys, int64_t *rows, int64_t *least,
                          int64_t *greatest) {
     const uint8_t *payload = from.at;
     int64_t row[FIELDS], previous = -1, first = INT64_MAX, last = INT64_MIN;
     for (int64_t i = 0; i < count; i++) {
-        if (!read_record(&from, payload, row)) return false;
+        if (!read_record(&from, payload, row) || (needs_keys && row[KEY_START] < 0)) return false;
         if (row[OFFSET_DELTA] <= previous || row[OFFSET_DELTA] > last_delta) return false;
         previous = row[OFFSET_DELTA];
         if (row[TIMESTAMP_DELTA] < first) first = row[TIMESTAMP_DELTA];
@@ -128,7 +128,7 @@ PyObject *kernel_scan(PyObject *module, PyObject *args) {
         const uint8_t *start = payload.buf;
         PyThreadState *paused = payload.len > TURN_BYTES ? PyEval_SaveThread() : NULL;
         bool is_sound =
-            read_records((Cursor){start, start + payload.len}, count, last_delta, rows.buf, &least, &greatest);
+            read_records((Cursor){start, start + payload.len}, count, last_delta, false, rows.buf, &least, &greatest);
         if (paused) PyEval_RestoreThread(paused);
         if (is_sound)
             found = Py_BuildValue("LL", (long long)least, (long long)greatest);
@@ -181,17 +181,22 @@ enum {
     PRODUCER_ID, PRODUCER_EPOCH, BASE_SEQUENCE, RECORD_COUNT, HEADER_FIELDS
 };
 enum { PREFIX_BYTES = 12, CRC_FROM = 21, RECORD_BYTES_MIN = 7, LOG_APPEND_TIME = 0x08, TRANSACTIONAL = 0x10 };
-/* For a larger batch, the hardware CRC of the Python twin saves more than the interpreter costs. */
-enum { SMALL_BATCH_BYTES_MAX = 2048 };
+/* For a larger batch, the parallel CRC of the Python twin saves more than the interpreter costs. */
+enum { SMALL_BATCH_BYTES_MAX = 16384 };
 
-/* Read the header of exactly one small batch. It must have uncompressed data records with their own timestamps. */
-static bool read_small_header(Cursor *from, int64_t header[HEADER_FIELDS]) {
+static bool read_header(Cursor *from, int64_t header[HEADER_FIELDS]) {
     static const int SIZES[HEADER_FIELDS] = {8, 4, 4, 1, 4, 2, 4, 8, 8, 8, 2, 4, 4};
-    int64_t bytes = from->end - from->at;
     for (int field = 0; field < HEADER_FIELDS; field++)
         if (!read_fixed(from, SIZES[field], &header[field])) return false;
     header[LENGTH] += PREFIX_BYTES;
     header[CRC] &= UINT32_MAX;
+    return true;
+}
+
+/* Read the header of exactly one small batch. It must have uncompressed data records with their own timestamps. */
+static bool read_small_header(Cursor *from, int64_t header[HEADER_FIELDS]) {
+    int64_t bytes = from->end - from->at;
+    if (!read_header(from, header)) return false;
     return bytes <= SMALL_BATCH_BYTES_MAX && header[LENGTH] == bytes && header[MAGIC] == 2 &&
            !(header[ATTRIBUTES] & ~TRANSACTIONAL) && header[RECORD_COUNT] >= 1 &&
            header[RECORD_COUNT] * RECORD_BYTES_MIN <= from->end - from->at;
@@ -206,17 +211,26 @@ static PyObject *make_numbers(const int64_t *numbers, int count) {
     return tuple;
 }
 
+static bool read_valid_header(Cursor *from, int64_t header[HEADER_FIELDS]) {
+    const uint8_t *start = from->at;
+    return read_small_header(from, header) && header[LAST_OFFSET_DELTA] == header[RECORD_COUNT] - 1 &&
+           (header[PRODUCER_ID] < 0 ? !(header[ATTRIBUTES] & TRANSACTIONAL)
+                                    : header[PRODUCER_EPOCH] >= 0 && header[BASE_SEQUENCE] >= 0) &&
+           header[CRC] == compute_crc32c(start + CRC_FROM, from->end);
+}
+
+static bool read_bounds(Cursor from, const int64_t header[HEADER_FIELDS], bool needs_keys, int64_t bounds[2]) {
+    return read_records(from, header[RECORD_COUNT], header[LAST_OFFSET_DELTA], needs_keys, NULL, bounds, bounds + 1) &&
+           !__builtin_add_overflow(bounds[0], header[BASE_TIMESTAMP], &bounds[0]) &&
+           !__builtin_add_overflow(bounds[1], header[BASE_TIMESTAMP], &bounds[1]);
+}
+
 PyObject *kernel_check_header(PyObject *module, PyObject *batch) {
     Py_buffer view;
     int64_t header[HEADER_FIELDS];
     (void)module;
     if (PyObject_GetBuffer(batch, &view, PyBUF_SIMPLE)) return NULL;
-    const uint8_t *start = view.buf;
-    Cursor from = {start, start + view.len};
-    bool is_valid = read_small_header(&from, header) && header[LAST_OFFSET_DELTA] == header[RECORD_COUNT] - 1 &&
-                    (header[PRODUCER_ID] < 0 ? !(header[ATTRIBUTES] & TRANSACTIONAL)
-                                             : header[PRODUCER_EPOCH] >= 0 && header[BASE_SEQUENCE] >= 0) &&
-                    header[CRC] == compute_crc32c(start + CRC_FROM, from.end);
+    bool is_valid = read_valid_header(&(Cursor){view.buf, (const uint8_t *)view.buf + view.len}, header);
     PyBuffer_Release(&view);
     return is_valid ? make_numbers(header, HEADER_FIELDS) : Py_NewRef(Py_None);
 }
@@ -227,12 +241,22 @@ PyObject *kernel_bound_times(PyObject *module, PyObject *batch) {
     (void)module;
     if (PyObject_GetBuffer(batch, &view, PyBUF_SIMPLE)) return NULL;
     Cursor from = {view.buf, (const uint8_t *)view.buf + view.len};
-    bool is_valid = read_small_header(&from, header) &&
-                    read_records(from, header[RECORD_COUNT], header[LAST_OFFSET_DELTA], NULL, &bounds[0], &bounds[1]) &&
-                    !__builtin_add_overflow(bounds[0], header[BASE_TIMESTAMP], &bounds[0]) &&
-                    !__builtin_add_overflow(bounds[1], header[BASE_TIMESTAMP], &bounds[1]);
+    bool is_valid = read_small_header(&from, header) && read_bounds(from, header, false, bounds);
     PyBuffer_Release(&view);
     return is_valid ? make_numbers(bounds, 2) : Py_NewRef(Py_None);
+}
+
+PyObject *kernel_check_batch(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    Py_buffer view;
+    int64_t header[HEADER_FIELDS], bounds[2];
+    (void)module;
+    if (count != 2) return PyErr_Format(PyExc_TypeError, "check_batch takes 2 arguments");
+    if (PyObject_GetBuffer(args[0], &view, PyBUF_SIMPLE)) return NULL;
+    Cursor from = {view.buf, (const uint8_t *)view.buf + view.len};
+    bool is_valid = read_valid_header(&from, header) && read_bounds(from, header, args[1] == Py_True, bounds);
+    PyBuffer_Release(&view);
+    if (!is_valid) return Py_NewRef(Py_None);
+    return Py_BuildValue("NLL", make_numbers(header, HEADER_FIELDS), (long long)bounds[0], (long long)bounds[1]);
 }
 
 /* Validate a batch's records, and write them to columns of `room` rows, with absolute offsets and timestamps. */
@@ -283,6 +307,32 @@ PyObject *kernel_scan_batches(PyObject *module, PyObject *args) {
     PyBuffer_Release(&headers);
     PyBuffer_Release(&payload);
     return answer;
+}
+
+/* Return the number of records in complete, uncompressed data batches without gaps, or -1. Fill `rows` unless NULL. */
+static int64_t read_plain_batches(Cursor from, int64_t *rows, int64_t room) {
+    int64_t header[HEADER_FIELDS], total = 0;
+    for (const uint8_t *payload = from.at, *start; (start = from.at) < from.end; total += header[RECORD_COUNT]) {
+        if (!read_header(&from, header) || header[MAGIC] != 2 || header[ATTRIBUTES] & ~LOG_APPEND_TIME) return -1;
+        int64_t count = header[RECORD_COUNT], bytes = header[LENGTH] - (from.at - start);
+        if (count < 1 || count != header[LAST_OFFSET_DELTA] + 1 || count > room - total) return -1;
+        if (bytes < count * RECORD_BYTES_MIN || bytes > from.end - from.at) return -1;
+        if (rows && !read_batch((Cursor){from.at, from.at + bytes}, payload, header, rows + total, room)) return -1;
+        from.at += bytes;
+    }
+    return total;
+}
+
+PyObject *kernel_scan_plain(PyObject *module, PyObject *batches) {
+    Py_buffer view;
+    (void)module;
+    if (PyObject_GetBuffer(batches, &view, PyBUF_SIMPLE)) return NULL;
+    Cursor all = {view.buf, (const uint8_t *)view.buf + view.len};
+    int64_t count = read_plain_batches(all, NULL, INT64_MAX);
+    PyObject *rows = count > 0 ? PyByteArray_FromStringAndSize(NULL, (Py_ssize_t)count * FIELDS * 8) : NULL;
+    if (rows && read_plain_batches(all, (int64_t *)PyByteArray_AsString(rows), count) != count) Py_CLEAR(rows);
+    PyBuffer_Release(&view);
+    return rows || PyErr_Occurred() ? rows : Py_NewRef(Py_None);
 }
 
 /* Get an item of a list. These functions return false with an exception set on failure. */

@@ -51,6 +51,7 @@ PREFIX_BYTES: Final = 12  # the base offset and length fields, which the length 
 MAGIC_POSITION: Final = 16
 CRC_POSITION: Final = 17
 CRC_FROM: Final = 21
+CODEC_POSITION: Final = 22
 MAX_TIMESTAMP_POSITION: Final = 35
 PRODUCER_POSITION: Final = 43
 MAGIC: Final = 2
@@ -216,10 +217,10 @@ def read_header(buffer: Buffer, position: int = 0) -> BatchHeader:
     fields = HEADER.unpack_from(buffer, position)
     if fields[3] != MAGIC:
         raise UnsupportedMagicError(f"Message format (magic) {fields[3]} is not supported; only {MAGIC} is.")
-    return _make_header((fields[0], fields[1] + PREFIX_BYTES, *fields[2:]))
+    return make_header((fields[0], fields[1] + PREFIX_BYTES, *fields[2:]))
 
 
-_make_header = cast("Callable[[tuple[int, ...]], BatchHeader]", partial(tuple.__new__, BatchHeader))  # pyright: ignore[reportUnknownMemberType] - tuple.__new__ is generic
+make_header = cast("Callable[[tuple[int, ...]], BatchHeader]", partial(tuple.__new__, BatchHeader))  # pyright: ignore[reportUnknownMemberType] - tuple.__new__ is generic
 _make_bounds = cast("Callable[[tuple[int, int]], TimeBounds]", partial(tuple.__new__, TimeBounds))  # pyright: ignore[reportUnknownMemberType] - tuple.__new__ is generic
 """These two are twice as fast as the NamedTuple constructors."""
 
@@ -233,7 +234,7 @@ def validate_batch(batch: Buffer) -> BatchHeader:
     Raises CorruptBatchError, UnsupportedMagicError, UnsupportedCompressionError or InvalidRecordError.
     """
     if kernel.compiled is not None and (fields := kernel.compiled.check_header(batch)) is not None:
-        return _make_header(fields)
+        return make_header(fields)
     try:
         header = read_header(batch)
     except CorruptBatchError as error:
@@ -442,6 +443,16 @@ def locate_batches(batches: Sequence[tuple[memoryview, BatchHeader]]) -> tuple[R
             counts[number], first = header.record_count, first + header.record_count
         shift += len(payload)
     return RecordPositions(joined, *rows[:, :first]), headers
+
+
+def try_locate_plain(batches: memoryview) -> RecordPositions | None:
+    """Locate the records of consecutive batches in place, without any Python work for each batch.
+
+    Return None if that needs `locate_batches`: a batch is compressed, transactional or invalid, or has gaps.
+    """
+    if kernel.compiled is None or (rows := kernel.compiled.scan_plain(batches)) is None:
+        return None
+    return RecordPositions(batches, *np.frombuffer(rows, np.int64).reshape(8, -1))
 
 
 def locate_only_value(

@@ -12,12 +12,13 @@ TIMESTAMP_MS_MAX and its maximum TIMESTAMP_MS_MIN, so that no lookup by time fin
 import struct
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, Self
 
 import numpy as np
 from numpy.typing import NDArray
 
+from .. import kernel
 from ..encoding.compression import Compression, compress, decompress
 from ..errors import DamagedIndexError, StoreError
 from ..model.events import TIMESTAMP_MS_MIN, TimeRange
@@ -128,7 +129,7 @@ class OffsetIndex:
         if last_offsets:
             assert base_offset == last_offsets[-1] + 1, f"batch at {base_offset} after {last_offsets[-1]}"
             peak = self._peaks[-1]
-            self._peaks.append(max(peak, greatest_ms))
+            self._peaks.append(peak if peak > greatest_ms else greatest_ms)
         else:
             self._first_offset = base_offset
             self._peaks.append(greatest_ms)
@@ -174,18 +175,25 @@ class OffsetIndex:
             first = stop
         return found
 
-    def find_tail(self, offset: int, bytes_max: int, end_offset: int, count_max: int) -> list[tuple[int, int, int]]:
-        """Return the batches of `slices` as (segment, position, length) if they are the last few, and otherwise none.
+    def read_tail(self, offset: int, bytes_max: int, read: Callable[[int, int, int], memoryview]) -> memoryview | None:
+        """Join all batches from the one containing `offset`, which is the cheapest read for a caught-up reader.
 
-        This is the cheapest plan for a reader that has caught up.
+        Return None unless there are some, in one segment and within `bytes_max`. `read` takes a `SegmentRead`'s fields.
+        Only the thread that owns the index may call this.
         """
-        last_offsets, end = self._last_offsets, len(self._bytes_before)
-        first = bisect_left(last_offsets, offset, max(0, end - count_max - 1), end)
-        if not 0 < end - first <= count_max or offset < self._first_offset or last_offsets[end - 1] >= end_offset:
-            return []
-        if self._bytes_before[end - 1] + self._lengths[end - 1] - self._bytes_before[first] > bytes_max:
-            return []
-        return [(self._segments[row], self._positions[row], self._lengths[row]) for row in range(first, end)]
+        segments, positions, lengths = self._segments, self._positions, self._lengths
+        if offset < self._first_offset:
+            return None
+        if kernel.compiled is not None:
+            return kernel.compiled.read_tail(self._last_offsets, segments, positions, lengths, offset, bytes_max, read)
+        first = bisect_left(self._last_offsets, offset)
+        if (
+            first == len(self)
+            or self._size_bytes - self._bytes_before[first] > bytes_max
+            or segments[first] != segments[-1]
+        ):
+            return None
+        return memoryview(b"".join(map(read, segments[first:], positions[first:], lengths[first:])))
 
     def _rows(self, offset: int, bytes_max: int, end_offset: int) -> tuple[int, int]:
         """Return the half-open range of index rows that a read from `offset` includes."""

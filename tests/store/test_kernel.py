@@ -6,9 +6,10 @@ from zlib import crc32
 import numpy as np
 import pytest
 
+from store.encoding.compression import Compression
 from store.model.byte_spans import Spans, make_spans
 from store.model.events import Record
-from store.records.batches import NO_PRODUCER, Producer, encode_batch, read_header
+from store.records.batches import NO_PRODUCER, Producer, decode_records, encode_batch, read_header, try_locate_plain
 from tests.support.kernel import built_kernel, plan_member
 
 
@@ -100,3 +101,17 @@ def test_the_kernel_validates_a_small_batch_itself(compiled: ModuleType, value_b
     assert compiled.check_header(batch) == read_header(batch)
     assert compiled.bound_times(batch) == (-3, 50)
     assert compiled.check_header(batch[:-1] + b"\x01") is None
+
+
+def test_batches_are_located_in_place_unless_one_is_unusual(compiled: ModuleType) -> None:
+    records = [Record(at, 50 - at, b"k" * at or None, b"v" * at, [("h", b"x")] * (at % 2)) for at in range(6)]
+    first, second = encode_batch(records[:1], base_offset=0), encode_batch(records[1:], base_offset=1)
+    located = try_locate_plain(memoryview(first + second))
+    assert [located.record(row) for row in range(6)] == decode_records(first) + decode_records(second)
+    for other in (
+        encode_batch(records[1:], base_offset=1, compression=Compression.GZIP),
+        encode_batch(records[1:], base_offset=1, producer=Producer(7, 1, 0, is_transactional=True)),
+        encode_batch(records[1:], base_offset=1, last_offset=9),
+        *(second[:end] for end in range(1, len(second))),
+    ):
+        assert try_locate_plain(memoryview(first + other)) is None

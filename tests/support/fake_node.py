@@ -23,6 +23,7 @@ from sharding.api.configs import ConfigEntry
 from sharding.api.erasures import ErasureDescription, ErasureOnNode
 from sharding.api.groups import CommittedOffset, GroupDescription, JoinResult, JoinSpec, MemberDescription, SyncResult
 from sharding.api.partitions import (
+    NOTHING_RESOLVED,
     AppendResult,
     CheckedBatch,
     FetchResult,
@@ -609,6 +610,11 @@ class FakeConfigs(FakeService):
 
 
 class FakePartitions(FakeService):
+    def shorten_rounds(self): ...
+
+    def get_resolved(self):
+        return NOTHING_RESOLVED
+
     def get(self, topic: Topic, index: int) -> FakePartition:
         found = self._node.logs.get((topic.name, index))
         if found is None:

@@ -2,7 +2,6 @@
 
 import logging
 import socket
-import time
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -12,6 +11,7 @@ from gateway.kafka.listener import Listener
 from gateway.kafka.offsets_topic import OffsetsTopic
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.settings import KafkaSettings
+from oscompat.threads import BusyClock
 
 from ..assembly.environment import wall_ms
 from ..assembly.wiring import NodeAssembly
@@ -39,7 +39,7 @@ def wire_kafka(settings: Settings, assembly: NodeAssembly, security: ListenerSec
         ),
         logins=_make_logins(settings, assembly, security),
         registry=assembly.registry,
-        cpu_us=lambda: time.thread_time_ns() // 1_000,
+        busy_us=BusyClock(),
     )
 
 

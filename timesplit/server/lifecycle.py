@@ -24,6 +24,7 @@ from pathlib import Path
 import anyio
 
 from gateway.http.health_reason import Reason
+from oscompat.threads import BusyClock
 from raft.errors import DataDirectoryError as RaftDirectoryError
 from raft.errors import FormatRefusedError, UnknownFormatError
 from raft.interfaces import GroupId
@@ -61,6 +62,9 @@ POLLS_PER_LOG_LINE = 250
 # The GIL switch interval. Python's default of 5 ms restarts whenever the event loop briefly releases the GIL, so next
 # to a busy loop the log writer thread waited up to 50 ms for each step.
 GIL_SWITCH_INTERVAL_S = 50e-6
+# The first exceeds the objects of a round of commits, which the default would scan and promote just before they die.
+# The others keep full collections about as frequent, per object of garbage, as by default.
+GC_THRESHOLDS = 10_000, 2, 2
 
 log = logging.getLogger("timesplit")
 
@@ -180,6 +184,7 @@ async def _run(node: Node, listeners: Listeners, must_stop: anyio.Event) -> None
         tasks.start_soon(listeners.monitor_certificate)
         # Objects created during startup live forever, so the garbage collector need not scan them again.
         gc.freeze()
+        gc.set_threshold(*GC_THRESHOLDS)
         gc.enable()
         if await run_unless(must_stop.wait, partial(wait_until_caught_up, node)):
             listeners.is_ready = True
@@ -296,7 +301,11 @@ class _NodeResources:
             directory = self._directory = self._peering.directory
         limit_freed_memory(settings.memory_bytes_max)
         environment = Environment(
-            directory=directory, on_failure=on_failure, peering=self._peering, is_read_only=self._is_read_only
+            directory=directory,
+            on_failure=on_failure,
+            peering=self._peering,
+            is_read_only=self._is_read_only,
+            busy_us=BusyClock(),
         )
         self._assembly = wire_node(settings, environment)
         if (peering := self._peering) is not None:

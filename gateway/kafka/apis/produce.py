@@ -5,14 +5,16 @@ passed to the partition. There are two exceptions. A batch that is slow to valid
 validated in a thread, and a request with very many batches yields to other requests between them. Meanwhile the
 connection starts no other request, so batches stay in order. A batch that waits for a writer schema counts as slow.
 
+Each batch first tries the short path of its partition, which accepts it or leaves it to the general rules.
+
 Source: KIP-98 (idempotence), KIP-467 (error messages), KIP-516 (topic ids), KIP-951 (leader hints).
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from time import perf_counter_ns
 
 import anyio
@@ -20,24 +22,36 @@ import anyio.to_thread
 import msgspec
 
 from sharding.access.interfaces import Operation, ResourceType
-from sharding.api.partitions import AppendResult, CheckedBatch, PartitionApi, TxnMembership
-from sharding.api.topics import OFFSETS_TOPIC, Topic
+from sharding.api.partitions import (
+    NOTHING_RESOLVED,
+    AppendResult,
+    CheckedBatch,
+    PartitionApi,
+    ResolvedTopics,
+    ShortPaths,
+    TxnMembership,
+)
+from sharding.api.topics import Topic
 from sharding.errors import (
     InvalidRecordError,
     InvalidTimestampError,
-    InvalidTopicError,
     OutOfOrderSequenceError,
     OverloadedError,
     TimedOutError,
 )
-from sharding.topics.batch_validation import check_in_thread
-from sharding.topics.materialized_rules import check_not_materialized
+from sharding.topics.batch_validation import check_in_thread, check_producible
 from sharding.topics.names import NAME_CHARACTERS_MAX
-from sharding.topics.schemas_topic import check_client_write
 from sharding.topics.throttling import BATCH_DELAY_MS_MAX, compute_delay_ms
 from store.encoding.compression import Compression
 from store.errors import BatchError, InflatedTooLargeError, UnsupportedCompressionError
-from store.records.batches import BatchHeader, read_header, timestamps_and_offsets, validate_batch
+from store.records.batches import (
+    CODEC_MASK,
+    CODEC_POSITION,
+    BatchHeader,
+    read_header,
+    timestamps_and_offsets,
+    validate_batch,
+)
 
 from ...wire.messages.produce import (
     BatchIndexAndErrorMessage,
@@ -46,10 +60,11 @@ from ...wire.messages.produce import (
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
+    TopicProduceData,
     TopicProduceResponse,
 )
 from ...wire.primitives import ZERO_UUID
-from ..authorization import find_denial, hide_topic_name
+from ..authorization import find_denial, hide_topic_name, is_authorized
 from ..context import PENDING, RequestContext
 from ..error_map import EXPECTED_ERRORS, format_produce_error, to_produce_code
 from ..errors import EarlierBatchRejectedError, InvalidAcksError, SilentRejectionError
@@ -66,6 +81,12 @@ INLINE_SCAN_RECORDS_MAX = 500
 """A batch with more records is searched for invalid timestamps in a thread, to avoid blocking the event loop."""
 SCAN_INFLATED_BYTES_MAX = 16 << 20
 """A batch that inflates to more is not inflated a second time just to list its rejected records."""
+CHECKED_WEIGHT = 8_192
+BATCH_WEIGHT = 512
+"""The time slice is checked after batches of `CHECKED_WEIGHT` bytes, where each counts this much more than its size.
+
+It is also checked after each batch that is compressed or takes the general path.
+"""
 _NO_RECORDS = memoryview(b"")
 
 
@@ -74,52 +95,25 @@ def handle(request: ProduceRequest, context: RequestContext) -> object:
     operation = _ProduceOperation(context, request.acks, request.timeout_ms, perf_counter_ns())
     if request.transactional_id is not None:
         operation.membership = TxnMembership(request.transactional_id, may_add=context.version >= ADDED_BY_PRODUCE_FROM)
-    request_error = (
-        None if request.transactional_id is None and request.acks in ACKS else _find_request_error(request, context)
-    )
-    node = context.server.node
-    is_guarded = node.access.has_acls
-    now_ms = context.server.wall_ms()
-    has_appended = False
-    deferred: list[_Batch] = []
-    for topic_data in request.topic_data:
-        name, topic_error = topic_data.name, request_error
-        responses: list[PartitionProduceResponse] = []
-        operation.topics.append(TopicProduceResponse(name, topic_data.topic_id, responses))
-        if topic_data.topic_id != ZERO_UUID:
-            try:
-                name = lookup_topic(node.topics, name, topic_data.topic_id).name
-            except EXPECTED_ERRORS as error:
-                topic_error = topic_error or error
-        if is_guarded and topic_error is None:
-            topic_error = find_denial(context, Operation.WRITE, ResourceType.TOPIC, name)
-            if topic_error is not None and topic_data.topic_id != ZERO_UUID:
-                topic_error = hide_topic_name(context, topic_error, name)
-        for data in topic_data.partition_data:
-            response = PartitionProduceResponse(data.index)
-            responses.append(response)
-            batch = _Batch(name, topic_data.topic_id, data.records or _NO_RECORDS, response)
-            if topic_error is not None:
-                operation.reject_batch(batch, topic_error)
-                continue
-            # Once a batch is deferred, all later ones are too, because they may be for the same partition.
-            if (
-                deferred
-                or (has_appended and context.time_slice.is_exhausted)
-                or not operation.try_append_inline(batch, now_ms)
-            ):
-                deferred.append(batch)
-                continue
-            has_appended = True
-    return _append_deferred(operation, deferred) if deferred else operation.end()
+    operation.read_conditions()
+    if not operation.try_append_request(request):
+        steps = operation.append_all(request)
+        for step in steps:
+            return _continue(operation, chain([step], steps))
+    elif (series := context.series) is not None:
+        series.extend(operation.try_append_request, context.time_slice)
+        context.server.metrics.requests[context.route.key] += len(series.joined)
+    return operation.end()
 
 
-async def _append_deferred(operation: _ProduceOperation, deferred: Sequence[_Batch]) -> object:
-    """Append, in order, the batches that were deferred because they needed a thread or another time slice."""
+async def _continue(operation: _ProduceOperation, steps: Iterator[_Batch | None]) -> object:
+    """Run the remaining steps of `append_all`."""
     context = operation.context
     deadline_s = anyio.current_time() + context.settings.produce_wait_ms_max / 1000
-    async for batch in context.cooperatively(deferred):
-        if not operation.try_append_inline(batch, context.server.wall_ms()):
+    for batch in steps:
+        if batch is None:
+            await context.time_slice.checkpoint()
+        else:
             await _append_in_thread(operation, batch, deadline_s)
     return operation.end()
 
@@ -161,11 +155,27 @@ def _find_request_error(request: ProduceRequest, context: RequestContext) -> Exc
 class _Batch(msgspec.Struct, eq=False):
     """The record batch for one partition in a Produce request, and its entry in the response."""
 
+    operation: _ProduceOperation
     topic: str
     topic_id: bytes
     content: memoryview
     response: PartitionProduceResponse
     _header: BatchHeader | None = None
+
+    def on_done(self, outcome: AppendResult | Exception) -> None:
+        operation = self.operation
+        if operation.context.is_complete:  # the request has already expired
+            return
+        if isinstance(outcome, AppendResult):
+            response = self.response
+            response.base_offset = outcome.base_offset
+            response.log_append_time_ms = outcome.log_append_time_ms
+            response.log_start_offset = outcome.log_start
+        else:
+            operation.reject_batch(self, outcome)
+        operation.unfinished_count -= 1
+        if not operation.unfinished_count:
+            operation.context.respond(operation.build_response())
 
     def make_key(self, header: BatchHeader) -> SequenceKey:
         topic = self.topic[:NAME_CHARACTERS_MAX] if self.topic_id == ZERO_UUID else bytes(self.topic_id)
@@ -178,10 +188,7 @@ class _Batch(msgspec.Struct, eq=False):
         """
         node = context.server.node
         partition = node.partitions.get(lookup_topic(node.topics, self.topic, self.topic_id), self.response.index)
-        if self.topic == OFFSETS_TOPIC:
-            raise InvalidTopicError(f"Cannot produce to the internal topic {self.topic!r}.")
-        check_client_write(partition.topic.name, partition.topic.configs)
-        check_not_materialized(partition.topic, "write to")
+        check_producible(partition.topic)
         header = self._header
         if header is None:
             header = validate_batch(self.content)
@@ -210,6 +217,98 @@ class _ProduceOperation(msgspec.Struct, eq=False):
     has_rejection: bool = False
     throttle_ms: int = 0
     leaders: frozenset[int] = frozenset()
+    # The conditions under which batches are appended. They hold until the request yields to the event loop.
+    now_ms: int = 0
+    resolved: ResolvedTopics = NOTHING_RESOLVED
+    is_guarded: bool = False
+    needs_care: bool = False
+
+    def append_all(self, request: ProduceRequest) -> Iterator[_Batch | None]:
+        """Append or reject the batches in order. Yield one that needs a thread, and None when the time slice ends."""
+        context, acks, client_id = self.context, self.acks, self.context.client_id
+        request_error = None if self.membership is None and acks in ACKS else _find_request_error(request, context)
+        weight = 0
+        for topic_data in request.topic_data:
+            responses: list[PartitionProduceResponse] = []
+            topic_id = topic_data.topic_id
+            self.topics.append(TopicProduceResponse(topic_data.name, topic_id, responses))
+            known = self.resolved[topic_data.name or topic_id]
+            name, error = known.name, None
+            if self.is_guarded or not name:
+                name, error = self._open_topic(topic_data, name, request_error)
+            for data in topic_data.partition_data:
+                if weight >= CHECKED_WEIGHT:
+                    weight = 0
+                    if context.time_slice.is_exhausted:
+                        yield None
+                        known = self.read_conditions()[topic_data.name or topic_id]
+                responses.append(response := PartitionProduceResponse(data.index, 0, UNFINISHED))
+                batch = _Batch(self, name, topic_id, content := data.records or _NO_RECORDS, response)
+                weight += BATCH_WEIGHT + len(content)
+                if error is not None:
+                    self.reject_batch(batch, error)
+                elif (
+                    (partition := known.writable.get(data.index)) is not None
+                    and (not self.needs_care or self._is_ordinary(batch, partition))
+                    and partition.try_append(content, acks, self.now_ms, batch.on_done, client_id)
+                ):
+                    self.unfinished_count += 1
+                    weight += CHECKED_WEIGHT * (content[CODEC_POSITION] & CODEC_MASK)
+                else:
+                    weight = CHECKED_WEIGHT
+                    if not self.try_append_inline(batch, self.now_ms):
+                        yield batch
+                        known = self.read_conditions()[topic_data.name or topic_id]
+
+    def try_append_request(self, request: ProduceRequest) -> bool:
+        """Append a request with exactly one batch on the short path, or return False."""
+        if len(request.topic_data) != 1 or len((topic_data := request.topic_data[0]).partition_data) != 1:
+            return False
+        context, data = self.context, topic_data.partition_data[0]
+        known = self.resolved[topic_data.name or topic_data.topic_id]
+        response = PartitionProduceResponse(data.index, 0, UNFINISHED)
+        batch = _Batch(self, known.name, topic_data.topic_id, data.records or _NO_RECORDS, response)
+        if (
+            (partition := known.writable.get(data.index)) is None
+            or (self.is_guarded and not is_authorized(context, Operation.WRITE, ResourceType.TOPIC, known.name))
+            or (self.needs_care and not self._is_ordinary(batch, partition))
+            or not partition.try_append(batch.content, self.acks, self.now_ms, batch.on_done, context.client_id)
+        ):
+            return False
+        self.topics.append(TopicProduceResponse(topic_data.name, topic_data.topic_id, [response]))
+        self.unfinished_count += 1
+        return True
+
+    def read_conditions(self) -> ResolvedTopics:
+        context, server = self.context, self.context.server
+        self.now_ms, self.is_guarded = server.wall_ms(), server.node.access.has_acls
+        self.needs_care = context.route.version < ZSTD_FROM or context.connection.retries.end_ms > server.now_ms()
+        is_ordinary = self.membership is None and self.acks in {-1, 1}
+        self.resolved = server.node.partitions.get_resolved() if is_ordinary else NOTHING_RESOLVED
+        return self.resolved
+
+    def _is_ordinary(self, batch: _Batch, partition: ShortPaths) -> bool:
+        """Return whether a batch passes the rules for old versions, and for connections with recent rejections."""
+        try:
+            header = read_header(batch.content)
+            self._check_not_overtaking(batch, partition, header)
+            return self.context.version >= ZSTD_FROM or header.codec is not Compression.ZSTD  # noqa: TRY300
+        except EXPECTED_ERRORS:
+            return False
+
+    def _open_topic(
+        self, topic_data: TopicProduceData, name: str, error: Exception | None
+    ) -> tuple[str, Exception | None]:
+        """Return a topic's name, which is looked up unless given, and the error for all of its batches or None."""
+        context, has_id = self.context, topic_data.topic_id != ZERO_UUID
+        if not (name := name or topic_data.name) and has_id:
+            try:
+                name = lookup_topic(context.node.topics, name, topic_data.topic_id).name
+            except EXPECTED_ERRORS as unknown:
+                return name, error or unknown
+        if error is None and (denial := find_denial(context, Operation.WRITE, ResourceType.TOPIC, name)) is not None:
+            return name, hide_topic_name(context, denial, name) if has_id else denial
+        return name, error
 
     def try_append_inline(self, batch: _Batch, now_ms: int) -> bool:
         """Append or reject a batch. Return False, having done nothing, if validating it would block the event loop."""
@@ -233,7 +332,7 @@ class _ProduceOperation(msgspec.Struct, eq=False):
 
     def append(self, batch: _Batch, partition: PartitionApi, checked: CheckedBatch, now_ms: int) -> None:
         """Pass a validated batch to its partition. Raises if the partition does not admit it."""
-        response, client_id, membership = batch.response, self.context.client_id, self.membership
+        client_id, membership = self.context.client_id, self.membership
         if checked.header.base_sequence > 0:
             self._check_not_overtaking(batch, partition, checked.header)
         if partition.record_delay_ms:
@@ -244,10 +343,8 @@ class _ProduceOperation(msgspec.Struct, eq=False):
                 checked, acks=0, now_ms=now_ms, on_done=_ignore, client_id=client_id, membership=membership
             )
             return
-        response.base_offset = UNFINISHED
-        on_done = partial(self.on_append_done, batch)
         partition.append(
-            checked, acks=self.acks, now_ms=now_ms, on_done=on_done, client_id=client_id, membership=membership
+            checked, acks=self.acks, now_ms=now_ms, on_done=batch.on_done, client_id=client_id, membership=membership
         )
         self.unfinished_count += 1
 
@@ -268,26 +365,12 @@ class _ProduceOperation(msgspec.Struct, eq=False):
             return PENDING
         self.unfinished_count -= 1
         if not self.unfinished_count:
-            return self._build_response()
+            return self.build_response()
         context = self.context
         server = context.server
         context.expires_ms = server.now_ms() + min(self.timeout_ms, server.settings.produce_wait_ms_max)
         context.expire = self._expire
         return PENDING
-
-    def on_append_done(self, batch: _Batch, outcome: AppendResult | Exception) -> None:
-        if self.context.is_complete:  # the request has already expired
-            return
-        if isinstance(outcome, AppendResult):
-            response = batch.response
-            response.base_offset = outcome.base_offset
-            response.log_append_time_ms = outcome.log_append_time_ms
-            response.log_start_offset = outcome.log_start
-        else:
-            self.reject_batch(batch, outcome)
-        self.unfinished_count -= 1
-        if not self.unfinished_count:
-            self.context.respond(self._build_response())
 
     def _check_not_overtaking(self, batch: _Batch, partition: PartitionApi, header: BatchHeader) -> None:
         """Raise EarlierBatchRejectedError if an earlier batch of an unknown producer is still to be retried."""
@@ -311,6 +394,7 @@ class _ProduceOperation(msgspec.Struct, eq=False):
                 error = EarlierBatchRejectedError()
             elif to_produce_code(error, self.context.version).is_retriable:
                 retries.add(key, header.base_sequence, now_ms)
+                self.needs_care = True
         self.reject(batch.topic, batch.response, error)
 
     def reject(self, name: str, response: PartitionProduceResponse, error: Exception) -> None:
@@ -342,7 +426,7 @@ class _ProduceOperation(msgspec.Struct, eq=False):
             for response in topic.partition_responses:
                 if response.base_offset == UNFINISHED:
                     self.reject(topic.name, response, timeout)
-        self.context.respond(self._build_response())
+        self.context.respond(self.build_response())
 
     def _end_without_response(self) -> None:
         if self.has_rejection:
@@ -350,8 +434,10 @@ class _ProduceOperation(msgspec.Struct, eq=False):
             raise SilentRejectionError(f"error code {rejected.error_code}: {rejected.error_message}")
         self.context.skip_response()
 
-    def _build_response(self) -> ProduceResponse:
-        self.context.server.metrics.produces.add(perf_counter_ns() - self.started_ns)
+    def build_response(self) -> ProduceResponse:
+        series = self.context.series
+        count = 1 if series is None else 1 + len(series.joined)
+        self.context.server.metrics.produces.add(perf_counter_ns() - self.started_ns, count)
         response = ProduceResponse(self.topics, self.throttle_ms)
         if self.leaders:
             response.node_endpoints = make_endpoints(self.context, self.leaders, NodeEndpoint)

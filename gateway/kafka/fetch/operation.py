@@ -19,7 +19,7 @@ import anyio
 import msgspec
 
 from sharding.access.interfaces import Operation, ResourceType
-from sharding.api.partitions import FetchResult, PartitionApi, PartitionReader
+from sharding.api.partitions import FetchResult, PartitionApi, PartitionReader, ResolvedTopics
 from sharding.api.topics import Topic
 from sharding.errors import RemoteStorageError
 
@@ -44,6 +44,10 @@ REMOTE_ONLY_WAIT_MS = 5_000
 """How much longer than its deadline a request waits for remote reads if it has no records at all."""
 JOINED_BYTES_MAX = 64 << 10
 """The records of a response are copied into one buffer up to this size."""
+TAIL_BYTES_MAX = 64 << 10
+"""The most that a partition's short path reads, because it copies the batches."""
+SMALL_READ_BYTES = 8 << 10
+"""Each partition with records adds this much to `JOINED_BYTES_MAX` and `PACED_BYTES_MAX`."""
 PACED_RESPONSES = 8
 """How many responses may be paced after one in which several partitions had records."""
 PACED_BYTES_MAX = 256 << 10
@@ -132,6 +136,8 @@ class FetchOperation:
         self._reading_count += 1  # keeps a read that finishes meanwhile from responding
         try:
             async for cached in self._context.cooperatively(self._state.take_due(in_request_order=self._is_full)):
+                if cached.resolved is self._get_resolved() and self._try_read_tail(cached):
+                    continue
                 entry = self._add_entry(cached)
                 self._read(entry)
                 if entry.error is not None:
@@ -170,6 +176,7 @@ class FetchOperation:
     def _add_entry(self, cached: CachedPartition) -> PartitionFetch:
         """Authorize, look up and watch a partition. Any error is stored in its entry."""
         entry = self._entries[cached] = PartitionFetch(cached)
+        cached.short = None
         if (topic := self._topics.get(cached.topic)) is None:
             topic = self._topics[cached.topic] = self._find_topic(cached.topic)
         if isinstance(topic, Exception):
@@ -180,9 +187,14 @@ class FetchOperation:
             partition = self._node.partitions.get(topic, cached.index)
             self._open(entry, partition)
             cached.watch(partition)
+            cached.resolved = resolved = self._get_resolved()
+            cached.short = resolved[topic.name].partitions.get(cached.index)
         except EXPECTED_ERRORS as error:
             entry.error = error
         return entry
+
+    def _get_resolved(self) -> ResolvedTopics:
+        return self._node.partitions.get_resolved()
 
     def _find_topic(self, cached: CachedTopic) -> Topic | Exception:
         """Return the topic or the error to report. A client that may not read a name does not learn if it exists."""
@@ -204,10 +216,28 @@ class FetchOperation:
     # Reading
 
     def _read_due(self) -> None:
+        resolved = self._get_resolved()
         for cached in self._state.take_due(in_request_order=self._is_full):
-            entry = self._entries.get(cached) or self._add_entry(cached)
-            entry.is_current = False
-            self._read(entry)
+            if (entry := self._entries.get(cached)) is not None:
+                entry.is_current = False
+                self._read(entry)
+            elif cached.resolved is not resolved or not self._try_read_tail(cached):
+                self._read(self._add_entry(cached))
+
+    def _try_read_tail(self, cached: CachedPartition) -> bool:
+        """Do the work of `_add_entry` and `_read` on the partition's short path, or return False."""
+        limit = cached.bytes_max if cached.bytes_max < self._bytes_left else self._bytes_left
+        if (partition := cached.short) is None or limit <= 0:
+            return False
+        result = partition.read_tail(cached.offset, cached.epoch, limit if limit < TAIL_BYTES_MAX else TAIL_BYTES_MAX)
+        if result is None:
+            return False
+        size = result.size_bytes
+        entry = self._entries[cached] = PartitionFetch(cached, partition.topic, partition, result, None, True, -1, size)
+        if size:
+            self._bytes_left -= size
+            self._served.add(entry)
+        return True
 
     def _read_skipped(self) -> None:
         """Use the bytes that finished reads had reserved but did not need."""
@@ -339,7 +369,10 @@ class FetchOperation:
     def _on_due(self) -> None:
         self._state.on_due, self._started_ns = None, perf_counter_ns()
         # Many partitions may change in one loop iteration. Read them together afterwards.
-        asyncio.get_running_loop().call_soon(self._step)
+        if self._state.paced_count and (delay_us := self._context.server.fetch_pacer.compute_gather_us()):
+            asyncio.get_running_loop().call_later(delay_us / 1e6, self._step)
+        else:
+            asyncio.get_running_loop().call_soon(self._step)
 
     def _step(self) -> None:
         if self._is_finished or self._reading_count:
@@ -362,6 +395,8 @@ class FetchOperation:
             self._wait()
 
     def _expire(self) -> None:
+        if self._state.due:  # The wait for further commits ends too.
+            self._step()
         self._started_ns = 0  # not measured: the time reflects the client's max wait, not node latency
         if self._remote_reads and not self._is_overdue and not self._has_news():
             self._is_overdue = True
@@ -400,7 +435,7 @@ class FetchOperation:
             self._drop_revoked()
         news = self._encode_news()
         topic_count, parts = state.encode_topics(self._codec, news, is_full=self._is_full)
-        if self._bytes_max - self._bytes_left <= JOINED_BYTES_MAX:
+        if self._bytes_max - self._bytes_left <= JOINED_BYTES_MAX + SMALL_READ_BYTES * len(self._served):
             parts = [b"".join(parts)]
         self._prepare_next_request()
         state.release(server.now_ms())
@@ -433,8 +468,9 @@ class FetchOperation:
                 continue
             result = entry.fetched
             known = result or cast("PartitionReader", entry.partition)
-            offsets = known.high_watermark, known.last_stable_offset, known.log_start
-            head = codec.encode_offsets(cached.index, 0, offsets)
+            head = codec.encode_offsets(
+                cached.index, 0, known.high_watermark, known.last_stable_offset, known.log_start
+            )
             before, cached.reported = cached.reported, head + quiet_end
             if result is not None and result.size_bytes:
                 details = codec.encode_details(result.aborted) if result.aborted else no_details
@@ -453,7 +489,7 @@ class FetchOperation:
         if topic is not None and (leader := find_leader_hint(self._node, error, topic, index)) is not None:
             end = codec.encode_leader(LeaderIdAndEpoch(*leader))
             self._leaders.add(leader.node_id)
-        return codec.encode_offsets(index, code, (-1, -1, -1)) + details + end
+        return codec.encode_offsets(index, code, -1, -1, -1) + details + end
 
     def _choose_fallback(self, entry: PartitionFetch, error_code: int) -> int:
         """Return the replica to name with an error, or -1."""
@@ -462,7 +498,8 @@ class FetchOperation:
 
     def _prepare_next_request(self) -> None:
         """Record where each partition is quiet. Those with records move behind the others, so that none starves."""
-        state, is_caught_up = self._state, self._bytes_max - self._bytes_left <= PACED_BYTES_MAX
+        state = self._state
+        is_caught_up = self._bytes_max - self._bytes_left <= PACED_BYTES_MAX + SMALL_READ_BYTES * len(self._served)
         unserved, served = dict[CachedPartition, None](), dict[CachedPartition, None]()
         for cached, entry in self._entries.items():
             result, cached.quiet_offset = entry.fetched, None

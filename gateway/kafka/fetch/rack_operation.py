@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from sharding.api.partitions import FetchResult, PartitionApi
+from sharding.api.partitions import NOTHING_RESOLVED, FetchResult, PartitionApi, ResolvedTopics
 from sharding.api.rack_reads import FollowerApi
 from sharding.errors import OffsetNotAvailableError
 
@@ -41,6 +41,10 @@ class RackFetchOperation(FetchOperation):
             if len(nodes) > 1 and any(one.rack == self._rack for one in nodes):
                 state.rechecked_s = now_s
         return *super()._list_conditions(), self._rack, state.rechecked_s
+
+    def _get_resolved(self) -> ResolvedTopics:
+        """Take no short paths, because each read may have to be redirected."""
+        return NOTHING_RESOLVED
 
     def _open(self, entry: PartitionFetch, partition: PartitionApi) -> None:
         rack_reads = self._context.node.rack_reads

@@ -1,14 +1,15 @@
 """What a connection remembers between Fetch requests, so that a request costs only as much as has changed.
 
 A partition is *quiet* if its consumer is at its end and it has not changed since it was read. Its response is then
-known, and has no records. All other partitions are *due*: the next request looks them up, authorizes and reads them.
-The state never holds records or a permission to read them.
+known, and has no records. All other partitions are *due*: the next request reads them. The state never holds records,
+and a change of the ACLs or of the principal ends every authorization in it.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import attrgetter
 from typing import Final
 
-from sharding.api.partitions import PartitionReader
+from sharding.api.partitions import PartitionReader, ShortPaths
 
 from ...wire.messages.fetch import ForgottenTopic
 from ...wire.primitives import Buffer
@@ -72,11 +73,12 @@ class CachedPartition:
     """A fetched partition, which is quiet while `offset` equals `quiet_offset`.
 
     `reported` is its last response without the records. It is empty if the client has not learned its offsets.
+    `short` is the authorized and watched partition. It is valid while the node's table of topics is `resolved`.
     """
 
     __slots__ = (
         "_state", "_unwatch", "_watched", "bytes_max", "epoch", "index", "offset", "position", "quiet_offset",
-        "reported", "topic",
+        "reported", "resolved", "short", "topic",
     )  # fmt: skip
 
     def __init__(self, state: "FetchState", topic: CachedTopic, index: int) -> None:
@@ -85,6 +87,8 @@ class CachedPartition:
         self.epoch = self.offset = self.bytes_max = self.position = -1
         self.quiet_offset: int | None = None
         self.reported = b""
+        self.short: ShortPaths | None = None
+        self.resolved: object = None
         self._watched: PartitionReader | None = None
         self._unwatch: Callable[[], None] | None = None
         state.due[self] = None
@@ -104,7 +108,7 @@ class CachedPartition:
     def unwatch(self) -> None:
         if self._unwatch is not None:
             self._unwatch()
-            self._unwatch = self._watched = None
+            self._unwatch = self._watched = self.short = None
 
 
 class FetchState:
@@ -141,7 +145,7 @@ class FetchState:
         known, topics = self.topics, dict[bytes, CachedTopic]()
         for key, specs in requested.items():
             topic = known.get(key) or self._add_topic(codec, key)
-            if topic.specs != specs:
+            if topic.specs != specs and not self._try_advance(codec, topic, specs):
                 self._update_topic(codec, topic, specs, is_full=True)
             topic.position = len(topics)
             topics[key] = topic
@@ -153,11 +157,33 @@ class FetchState:
     def update(self, codec: FetchCodec, requested: Mapping[bytes, bytes], forgotten: Sequence[ForgottenTopic]) -> None:
         """Apply an incremental request. Raises MalformedError."""
         for key, specs in requested.items():
-            if specs:
-                self._update_topic(codec, self.topics.get(key) or self._add_topic(codec, key), specs, is_full=False)
+            if not specs:
+                continue
+            topic = self.topics.get(key) or self._add_topic(codec, key)
+            for index, epoch, offset, bytes_max in codec.decode_partitions(specs):
+                if (one := topic.partitions.get(index)) is None or one.epoch != epoch or topic.specs is not None:
+                    self._update_topic(codec, topic, specs, is_full=False)
+                    break
+                one.offset, one.bytes_max = offset, bytes_max
+                if offset != one.quiet_offset:
+                    self.due[one] = None
         for one in forgotten:
             if (topic := self.topics.get(codec.encode_key(one.topic, one.topic_id))) is not None:
                 self._remove(topic, one.partitions)
+
+    def _try_advance(self, codec: FetchCodec, topic: CachedTopic, specs: bytes) -> bool:
+        """Apply a topic of a full request if it lists the same partitions and epochs as the last one."""
+        if topic.specs is None or len(specs) != len(topic.specs):
+            return False
+        known = iter(topic.partitions.values())
+        for index, epoch, offset, bytes_max in codec.decode_partitions(specs):
+            if (one := next(known, None)) is None or one.index != index or one.epoch != epoch:
+                return False
+            one.offset, one.bytes_max = offset, bytes_max
+            if offset != one.quiet_offset:
+                self.due[one] = None
+        topic.specs = specs
+        return True
 
     def _add_topic(self, codec: FetchCodec, key: bytes) -> CachedTopic:
         topic = self.topics[key] = CachedTopic(key, *codec.decode_key(key))
@@ -210,13 +236,14 @@ class FetchState:
             self._conditions = conditions
             for topic in self.topics.values():
                 for one in topic.partitions.values():
+                    one.short = None
                     one.mark_due()
 
     def take_due(self, *, in_request_order: bool) -> list[CachedPartition]:
         due = [one for one in self.due if one.offset != one.quiet_offset]
         self.due = {}
         if in_request_order:
-            due.sort(key=lambda one: (one.topic.position, one.position))
+            due.sort(key=attrgetter("topic.position", "position"))
         return due
 
     # Responses

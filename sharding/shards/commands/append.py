@@ -27,7 +27,7 @@ _FULL_HEAD = struct.Struct(">BBI16siqqiqq")
 assert _FULL_HEAD.size == COMMAND_HEAD.size + APPEND_HEAD.size, "The combined header must not contain padding."
 
 
-class Append(msgspec.Struct, eq=False):
+class Append(msgspec.Struct, eq=False, gc=False):
     """Appends a batch whose base offset and leader epoch have been set. Its buffer is never modified again.
 
     `header` was parsed before that, so its base offset and leader epoch may still be the client's. The command's own

@@ -29,7 +29,7 @@ Buffer = bytes | bytearray | memoryview
 COMMAND_HEAD = struct.Struct(">BBI")
 
 
-class CommandPosition(msgspec.Struct, frozen=True):
+class CommandPosition(msgspec.Struct, frozen=True, gc=False):
     """The location of a command: its log entry, and the position of its bytes in this node's segment file."""
 
     term: int

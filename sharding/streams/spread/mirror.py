@@ -114,6 +114,9 @@ class RemotePartitionLog:
     async def read_batches(self, offset: int, bytes_max: int, end_offset: int | None = None) -> NoReturn:
         raise AssertionError(f"A remote partition has no batches: {offset=}, {bytes_max=}, {end_offset=}.")
 
+    def try_locate_tail(self, offset: int) -> None:
+        del offset
+
     def measure_bytes(self, offset: int, end_offset: int) -> NoReturn:
         raise AssertionError(f"A remote partition has no batches: {offset=}, {end_offset=}.")
 

@@ -1,11 +1,12 @@
-"""Fair scheduling: long work is split into time slices, with one request resumed per event loop iteration."""
+"""Fair scheduling: long work is split into time slices, which share one budget per event loop iteration."""
 
 import asyncio
 from collections import Counter
+from itertools import repeat
 
 import pytest
 
-from gateway.kafka.fair_scheduling import CONCURRENCY_MAX, PIPELINE_US_MAX, FairScheduler, PipelineBudget, TimeSlice
+from gateway.kafka.fair_scheduling import BUDGET_US_MAX, CONCURRENCY_MAX, LoopBudget, TimeSlice
 from gateway.kafka.settings import KafkaSettings
 from gateway.wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from gateway.wire.messages.find_coordinator import FindCoordinatorRequest
@@ -17,7 +18,7 @@ from tests.support.raw_kafka import request_frame
 
 
 async def test_one_waiter_resumes_per_loop_iteration() -> None:
-    scheduler, steps = FairScheduler(0, FakeClock(0).now_ms), Counter[int]()
+    scheduler, steps = LoopBudget(0, 0, FakeClock(0).now_ms), Counter[int]()
     step = 0
 
     async def work() -> None:
@@ -34,7 +35,7 @@ async def test_one_waiter_resumes_per_loop_iteration() -> None:
 
 async def test_pipelined_requests_of_all_connections_share_one_time_slice() -> None:
     clock, steps = FakeClock(0), Counter[int]()
-    spare, step = PipelineBudget(5, clock.now_ms), 0
+    spare, step = LoopBudget(1_000, 5, clock.now_ms), 0
 
     def request(connection: int, left: int) -> None:
         clock.advance(2)
@@ -53,10 +54,10 @@ async def test_pipelined_requests_of_all_connections_share_one_time_slice() -> N
     assert {*steps.values()} == {3}
 
 
-@pytest.mark.parametrize(("other_us", "share_us"), [(0, 200), (6_000, 3_000), (900_000, PIPELINE_US_MAX // 2)])
+@pytest.mark.parametrize(("other_us", "share_us"), [(0, 200), (6_000, 3_000), (900_000, BUDGET_US_MAX // 2)])
 async def test_backlogs_share_as_much_time_as_other_work_has_taken(other_us, share_us) -> None:
     clock, used = FakeClock(0), []
-    budget = PipelineBudget(200, clock.now_ms)
+    budget = LoopBudget(1_000, 200, clock.now_ms)
 
     def serve_backlog() -> None:
         started_us = clock.now_ms()
@@ -72,15 +73,46 @@ async def test_backlogs_share_as_much_time_as_other_work_has_taken(other_us, sha
     assert used == [share_us] * 2
 
 
+@pytest.mark.parametrize(("other_us", "budget_us"), [(0, 1_000), (8_000, 8_000), (900_000, BUDGET_US_MAX)])
+async def test_wide_and_pipelined_requests_share_one_budget(other_us, budget_us) -> None:
+    clock, used = FakeClock(0), Counter()
+    budget = LoopBudget(1_000, 1_000, clock.now_ms)
+
+    def work(name) -> None:
+        clock.advance(100)
+        used[name] += 100
+
+    async def serve_wide(name) -> None:
+        async for _ in TimeSlice(budget).iterate(repeat(None)):
+            work(name)
+
+    def serve_pipelined() -> None:
+        while not budget.is_exhausted:
+            work("pipelined")
+        if not tasks[0].done():
+            budget.wait(serve_pipelined)
+
+    tasks = [asyncio.create_task(serve_wide(name)) for name in "abc"]
+    budget.wait(serve_pipelined)
+    for _ in range(200):
+        clock.advance(other_us)
+        await asyncio.sleep(0)
+    assert used.total() / 200 == pytest.approx(budget_us, rel=0.1)
+    assert max(used.values()) < 1.1 * min(used.values())
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks)
+
+
 async def test_a_cancelled_waiter_does_not_delay_the_others() -> None:
-    scheduler = FairScheduler(0, FakeClock(0).now_ms)
-    first, second, third = (asyncio.create_task(scheduler.wait_for_slice()) for _ in range(3))
+    scheduler = LoopBudget(0, 0, FakeClock(0).now_ms)
+    first, second, third = (asyncio.create_task(TimeSlice(scheduler).checkpoint()) for _ in range(3))
     await asyncio.sleep(0)
     second.cancel()
     async with asyncio.timeout(10):
         await first
         await third
-        await scheduler.wait_for_slice()
+        await TimeSlice(scheduler).checkpoint()
     assert second.cancelled()
 
 
@@ -98,7 +130,7 @@ async def test_concurrent_results_keep_their_order_and_include_rejections() -> N
         return number
 
     count = 2 * CONCURRENCY_MAX + 1
-    outcomes = await TimeSlice(FairScheduler(0, FakeClock(0).now_ms)).gather(one(number) for number in range(count))
+    outcomes = await TimeSlice(LoopBudget(0, 0, FakeClock(0).now_ms)).gather(one(number) for number in range(count))
     assert [str(outcome) for outcome in outcomes] == [
         str(UnknownTopicError(str(number))) if number % 2 else str(number) for number in range(count)
     ]
@@ -110,7 +142,7 @@ async def test_an_internal_error_in_concurrent_work_is_raised() -> None:
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        await TimeSlice(FairScheduler(0, FakeClock(0).now_ms)).gather(fail() for _ in range(3))
+        await TimeSlice(LoopBudget(0, 0, FakeClock(0).now_ms)).gather(fail() for _ in range(3))
 
 
 async def test_the_number_of_concurrent_large_requests_is_limited() -> None:

@@ -71,9 +71,9 @@ def test_a_response_has_the_bytes_of_the_generated_codec(version):
         fetch.PartitionData(1, 6, -1, -1, -1, None, leader, None, None, replica, b""),
     ]
     parts = [codec.encode_key("t", b"i" * 16), codec.encode_length(2)]
-    parts += codec.encode_offsets(0, 0, (9, 8, 1)), codec.encode_details([(6, 7, 8)])
+    parts += codec.encode_offsets(0, 0, 9, 8, 1), codec.encode_details([(6, 7, 8)])
     parts += codec.encode_length(300), b"r" * 300, codec.no_tags
-    parts += codec.encode_offsets(1, 6, (-1, -1, -1)), codec.encode_details(None, replica)
+    parts += codec.encode_offsets(1, 6, -1, -1, -1), codec.encode_details(None, replica)
     parts += codec.encode_leader(leader) if leader else codec.no_records, codec.no_tags
     expected = fetch.FetchResponse(5, responses=[fetch.FetchableTopicResponse("t", b"i" * 16, partitions)])
     found = codec.encode_response(SlicedResponse(5, topic_count=1, parts=parts))

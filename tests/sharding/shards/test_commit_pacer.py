@@ -5,7 +5,15 @@ import asyncio
 import pytest
 
 from sharding.api.topics import NewTopic
-from sharding.shards.commit_pacer import STALLED_ROUNDS_MAX
+from sharding.runtime.loop_load import LoopLoad
+from sharding.shards.commit_pacer import (
+    BUSY_ROUND_S,
+    HELD_BATCHES,
+    HELD_BATCHES_MAX,
+    ROUND_S_MIN,
+    STALLED_ROUNDS_MAX,
+    CommitPacer,
+)
 from tests.support.node_cluster import node_cluster
 
 pytestmark = pytest.mark.virtual_time
@@ -36,3 +44,41 @@ async def test_rounds_are_suspended_for_a_client_that_waits_for_each_response():
             held_count += not append.done()
             await append
         assert held_count == STALLED_ROUNDS_MAX
+
+
+async def pace(load, *, count=1, pause_s=0.002, is_awaited=False):
+    """Offer `count` batches after each pause. Return the pacer, and the commits per second once it has adapted."""
+    loop, commits_s = asyncio.get_running_loop(), []
+    pacer, start_s = CommitPacer(LoopLoad(lambda: int(loop.time() * 1e6 * load))), loop.time()
+
+    def propose():
+        commits_s.append(loop.time() - start_s)
+
+    for number in range(int(5 / pause_s)):
+        await asyncio.sleep(pause_s)
+        if is_awaited:
+            pacer.shorten_rounds()
+        pacer.count_arrivals(propose, range(number, number + count), count, 0)
+        if not pacer.hold(propose, count, 100):
+            propose()
+    return pacer, sum(3 <= at_s < 5 for at_s in commits_s) / 2
+
+
+@pytest.mark.parametrize(("load", "round_s"), [(0.1, ROUND_S_MIN), (0.3, BUSY_ROUND_S), (0.9, 2 * BUSY_ROUND_S)])
+async def test_rounds_follow_the_load_and_hold_only_small_batches(load, round_s):
+    pacer, rate = await pace(load)
+    assert rate == pytest.approx(1 / round_s, rel=0.2)
+    queues = [(200, 200_000), (HELD_BATCHES_MAX, 200_000), (12, 200_000)]
+    assert [pacer.hold(list, *queue) for queue in queues] == [True, False, False]
+
+
+async def test_rounds_stay_short_and_small_while_a_writer_waits_for_them():
+    pacer, rate = await pace(0.9, is_awaited=True)
+    assert rate == pytest.approx(1 / ROUND_S_MIN, rel=0.2)
+    assert not pacer.hold(list, HELD_BATCHES, 100)
+
+
+@pytest.mark.parametrize(("load", "is_paced"), [(0.1, False), (0.9, True)])
+async def test_a_few_wide_arrivals_are_held_only_on_a_busy_loop(load, is_paced):
+    _, rate = await pace(load, count=50, pause_s=0.008)
+    assert (rate < 100) == is_paced

@@ -22,7 +22,7 @@ class Log:
     async def append(self):
         loop = asyncio.get_running_loop()
         self.queued.append(proposed := loop.create_future())
-        self.pacer.count_arrival(self.propose, is_overlapping=self.pending_count > 0)
+        self.pacer.count_arrivals(self.propose, 1, self.pending_count > 0)
         self.pending_count += 1
         started_s = loop.time()
         if not self.pacer.is_holding(self.propose):

@@ -138,6 +138,7 @@ async def test_many_small_batches_are_read_as_one_buffer_of_bounded_size(monkeyp
     (view,) = harness.shard.read_batches(chain, 0, 1 << 20)
     assert values_in(view) == values
     monkeypatch.setattr(shards, "JOINED_BYTES_MAX", len(view) // 4)
+    monkeypatch.setattr(shards, "COPIED_BYTES_MAX", len(view) // 4)
     found: list[bytes | None] = []
     reads = 0
     while len(found) < len(values):

@@ -52,15 +52,19 @@ def test_every_offset_is_found_in_its_batch_and_no_other_is_found(batches: list[
         assert index.find(offset) == expected
 
 
-@given(logs(), st.integers(0, 300), st.integers(-1, 1))
-def test_the_tail_is_found_only_if_all_of_it_is_within_the_limits(batches, limit, beyond_end) -> None:
-    index = build_index(batches)
+@pytest.mark.usefixtures("twin")
+@given(logs(), st.integers(0, 300))
+def test_the_tail_is_read_only_if_it_fits_and_is_in_one_segment(batches, limit) -> None:
+    index, stored = build_index(batches), memoryview(random.Random(1).randbytes(4_000))
+
+    def read(segment, position, length):
+        return stored[segment + position :][:length]
+
     for offset in range(index.end_offset + 2):
-        tail = [
-            (at.segment, at.position, at.length) for at in batches if index.first_offset <= offset <= at.last_offset
-        ]
-        fits = len(tail) <= 3 and sum(one[2] for one in tail) <= limit and beyond_end >= 0
-        assert index.find_tail(offset, limit, index.end_offset + beyond_end, 3) == (tail if fits else [])
+        tail = [at for at in batches if index.first_offset <= offset <= at.last_offset]
+        joined = b"".join(read(at.segment, at.position, at.length) for at in tail)
+        fits = len({at.segment for at in tail}) == 1 and len(joined) <= limit
+        assert index.read_tail(offset, limit, read) == (joined if fits else None)
 
 
 @given(logs(), st.integers(-1, 60), st.integers(0, 500), st.integers(0, 60))

@@ -14,11 +14,13 @@ from opentelemetry.trace import Span, SpanKind, Status, StatusCode, Tracer, get_
 from sharding.api.consistency import LINEARIZABLE, Consistency, Finality
 from sharding.api.node import NodeApi
 from sharding.api.partitions import (
+    NOTHING_RESOLVED,
     AppendResult,
     CheckedBatch,
     ForwardingApi,
     PartitionApi,
     PartitionsApi,
+    ResolvedTopics,
     TxnMembership,
 )
 from sharding.api.streams import AggregateResult, EventsResult, StreamApi, StreamsApi, StreamSnapshot
@@ -70,6 +72,10 @@ class _TracedPartitions:
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._partitions, name)
+
+    def get_resolved(self) -> ResolvedTopics:
+        """Keep a recorded request off the short paths, which have no spans."""
+        return NOTHING_RESOLVED
 
     def get(self, topic: Topic, index: int) -> PartitionApi:
         partition = self._partitions.get(topic, index)

@@ -1,0 +1,347 @@
+"""The same seeded requests get the same response bytes and store the same records with and without the short paths."""
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from functools import partial
+from random import Random
+from unittest.mock import patch
+
+import pytest
+
+from gateway.kafka.connection import UNPIPELINED_MIN, KafkaConnection
+from gateway.kafka.frames import RequestFrameReader
+from gateway.kafka.listener import PLAIN_LISTENER
+from gateway.kafka.server import KafkaServer
+from gateway.kafka.settings import KafkaSettings
+from gateway.wire.error_codes import ErrorCode
+from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from gateway.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from sharding.access.interfaces import (
+    Acl,
+    AclFilter,
+    Operation,
+    PatternType,
+    Permission,
+    QuotaEntity,
+    QuotaKey,
+    ResourceType,
+)
+from sharding.api.partitions import NOTHING_RESOLVED
+from sharding.api.topics import NewTopic
+from sharding.errors import PolicyViolationError
+from sharding.services.partitions import PartitionService
+from sharding.shards.partition import Partition
+from store import kernel
+from store.encoding.compression import Compression
+from store.model.events import Record
+from store.model.schema import Schema
+from store.records.batches import NO_PRODUCER, Producer, encode_batch, read_header, split_batches, stamp_max_timestamp
+from tests.support.node_cluster import node_cluster
+from tests.support.produce import produce_request, produced
+from tests.support.raw_kafka import RawClient, batch_of
+
+pytestmark = pytest.mark.virtual_time
+NOW_MS = 1_700_000_000_000
+TOPICS = {"plain": {}, "compacted": {"cleanup.policy": "compact"}, "stream": {}}
+PLACES = [(name, index) for name in TOPICS for index in range(2)]
+SETTINGS = [
+    ("max.message.bytes", "200"),
+    ("message.timestamp.type", "LogAppendTime"),
+    ("message.timestamp.before.max.ms", "1000"),
+    ("message.timestamp.after.max.ms", "1000"),
+    ("event.time.path", "at"),
+    ("late.policy", "reject"),
+]
+
+
+class Client(RawClient):
+    """A connection without a socket. The server receives all that was sent since the last response in one read."""
+
+    def __init__(self, server):
+        super().__init__(asyncio.StreamReader(), self)
+        self.unsent, self.transport = bytearray(), Transport(self.reader)
+        self.connection = KafkaConnection(server, PLAIN_LISTENER)
+        self.connection.connection_made(self.transport)
+
+    def write(self, data):
+        self.unsent += data
+
+    def flush(self):
+        if size := len(self.unsent):
+            self.connection.get_buffer(-1)[:size], self.unsent = self.unsent, bytearray()
+            self.connection.buffer_updated(size)
+
+    async def receive(self):
+        self.flush()
+        return await super().receive()
+
+
+class Transport(asyncio.Transport):
+    def __init__(self, reader):
+        super().__init__({"peername": ("127.0.0.1", 1)})
+        self.write = reader.feed_data
+        self.close = self.abort = reader.feed_eof
+        self.pause_reading = self.resume_reading = self.is_closing = self.set_write_buffer_limits = lambda **_: False
+
+
+def make_server(node):
+    return KafkaServer(node, KafkaSettings(), wall_ms=lambda: NOW_MS, monotonic_us=int)
+
+
+class Consumer:
+    def __init__(self, server, version, isolation, *, has_session):
+        self.client, self.version, self.isolation = Client(server), version, isolation
+        self.session_id, self.session_epoch, self.offsets = 0, 0 if has_session else -1, Counter()
+
+
+class Story:
+    """Clients of node 1, and changes of the cluster between their requests. `log` has everything that they saw."""
+
+    def __init__(self, cluster, seed):
+        self.cluster, self.node, self.random = cluster, cluster.node(1), Random(seed)
+        server = make_server(self.node)
+        self.producer, self.sequences, self.log, self.codes = Client(server), Counter(), [], set()
+        self.consumers = [
+            Consumer(server, *one, has_session=one[0] == 16) for one in ((16, 0), (16, 1), (11, 1), (4, 0))
+        ]
+        self.step = 0
+
+    async def run(self):
+        for name in TOPICS:
+            await self.create(name)
+        await self.lead(1)
+        changes = [self.deny, self.limit, self.depose, self.erase, self.truncate, self.recreate, self.throttle]
+        changes += [partial(self.transact, is_commit) for is_commit in (False, True)]
+        changes += [partial(self.configure, *one) for one in SETTINGS]
+        self.random.shuffle(changes)
+        for change in changes:
+            await self.exchange()
+            await change()
+        for consumer in self.consumers:
+            consumer.offsets = Counter({one: self.cluster[1].partition(*one).log_start for one in PLACES})
+            await self.fetch(consumer, is_usual=True)
+        await self.cluster.until_equal(self.shard.shard_id)
+        return self
+
+    @property
+    def shard(self):
+        return self.cluster[1].partition("plain").shard
+
+    def get_id(self, name):
+        return self.node.topics.get(name).topic_id.bytes
+
+    def draw(self, usual, *others):
+        return self.random.choice(others) if self.random.random() < 0.08 else usual
+
+    async def create(self, name):
+        schema = Schema.of({"at": "long"}) if name == "stream" else None
+        await self.node.topic_admin.create_topic(NewTopic(name=name, partitions=2, configs=TOPICS[name], schema=schema))
+
+    async def lead(self, node_id):
+        await self.cluster.until_settled()
+        for place in PLACES:
+            if (leader := await self.cluster.wait_for_leader(*place)).node_id != node_id:
+                await leader.partition(*place).shard.transfer(node_id)
+                await self.cluster.until(lambda place=place: self.cluster[node_id].partition(*place).shard.is_leader)
+
+    # Requests
+
+    async def exchange(self):
+        await asyncio.sleep(0.3)
+        for _ in range(2):
+            count = self.produce()
+            await self.receive(count)
+            for consumer in self.consumers:
+                await self.fetch(consumer)
+
+    def make_batch(self, place):
+        self.step += 1
+        count, producer, producer_id = self.random.randint(1, 3), NO_PRODUCER, self.random.randrange(900, 904)
+        times = [NOW_MS + self.step + self.draw(0, -900_000, -5_000, 2_000) for _ in range(count)]
+        value = b'{"at":%d}' % NOW_MS + b" " * self.draw(0, 150, 900)
+        rows = [Record(at, time, self.draw(b"k%d" % at, None), value) for at, time in enumerate(times)]
+        if producer_id > 901:
+            first = max(0, self.sequences[place, producer_id] + self.draw(0, -count, -count, 2))
+            producer, self.sequences[place, producer_id] = Producer(producer_id, self.draw(1, 0), first), first + count
+        codec = self.random.choice([*Compression, *[Compression.NONE] * 4])
+        batch = bytearray(encode_batch(rows, base_offset=0, compression=codec, producer=producer))
+        stamp_max_timestamp(batch, read_header(batch), self.draw(max(times), -1))
+        return memoryview(self.draw(batch, batch[:-1] + b"\xff", batch[:30], batch * 2))
+
+    def produce(self):
+        """Send a burst of requests, most with one batch as from librdkafka, and return their number."""
+        for place in PLACES:
+            for one in self.cluster[1].partition(*place).producers():
+                self.sequences[place, one.producer_id] = one.last_sequence + 1
+        version = self.random.choice([3, 7, 10, 13])
+        for number in range(12):
+            topics = []
+            for name, index in self.random.choices(PLACES, k=1 if number % 6 else 6):
+                data = PartitionProduceData(self.draw(index, index, 2, -1), self.make_batch((name, index)))
+                topics.append(
+                    TopicProduceData(self.draw(name, name, "none", "stream.__time"), self.get_id(name), [data])
+                )
+            self.producer.send(
+                "produce", self.draw(version, 9), ProduceRequest(None, self.draw(-1, 1, 5), 9_000, topics)
+            )
+        self.producer.flush()
+        return 12
+
+    async def receive(self, count):
+        for _ in range(count):
+            self.log.append(found := await self.producer.receive())
+            self.codes |= {one.error_code for topic in found[1].responses for one in topic.partition_responses}
+        await asyncio.sleep(0.05)  # Batches with acks=1 commit.
+
+    async def fetch(self, consumer, *, is_usual=False):
+        draw, topics = (lambda usual, *_: usual) if is_usual else self.draw, []
+        for name, index in PLACES:
+            epoch, offset = self.cluster[1].partition(name, index).leader_epoch, consumer.offsets[name, index]
+            epoch, offset = draw(epoch, -1, epoch - 1, epoch + 1), draw(offset, 0, offset - 1, offset + 999)
+            spec = FetchPartition(index, epoch, offset, partition_max_bytes=draw(1 << 20, 0, 150))
+            topics.append(FetchTopic(name, self.get_id(name), [spec]))
+        request = FetchRequest(max_bytes=draw(1 << 20, 0, 500), isolation_level=consumer.isolation, topics=topics)
+        request.session_id, request.session_epoch = consumer.session_id, consumer.session_epoch
+        self.log.append(response := await consumer.client.call("fetch", consumer.version, request))
+        if response.session_id:
+            consumer.session_id, consumer.session_epoch = response.session_id, consumer.session_epoch + 1
+        for topic in response.responses:
+            name = topic.topic or next((one for one in TOPICS if self.get_id(one) == topic.topic_id), None)
+            for one in topic.partitions:
+                self.codes.add(one.error_code)
+                place, one.records = (name, one.partition_index), bytes(one.records or b"")
+                if one.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                    consumer.offsets[place] = self.cluster[1].partition(*place).high_watermark
+                for _, header in split_batches(one.records):
+                    consumer.offsets[place] = header.last_offset + 1
+
+    # Changes
+
+    async def configure(self, key, value):
+        names = ["stream"] if key == "late.policy" else ["plain", "compacted"]
+        for name in names:
+            await self.node.topic_admin.set_topic_configs(name, {key: value})
+        await asyncio.sleep(6 * (key == "late.policy"))
+        await self.exchange()
+        for name in names:
+            await self.node.topic_admin.set_topic_configs(name, {key: None})
+
+    async def deny(self):
+        allowed = [
+            (ResourceType.CLUSTER, "kafka-cluster", Operation.ALL),
+            (ResourceType.TOPIC, "plain", Operation.WRITE),
+        ]
+        allowed += [(ResourceType.TOPIC, "stream", Operation.READ)]
+        acls = [Acl(*one[:2], PatternType.LITERAL, "User:*", "*", one[2], Permission.ALLOW) for one in allowed]
+        await self.node.access.add_acls(acls)
+        await self.exchange()
+        await self.node.access.remove_acls([AclFilter()])
+
+    async def limit(self):
+        entity = QuotaEntity(client_id="raw")
+        await self.node.access.change_quotas(
+            entity, {QuotaKey.PRODUCER_BYTE_RATE: 900, QuotaKey.CONSUMER_BYTE_RATE: 2_000}
+        )
+        await self.exchange()
+        await self.node.access.change_quotas(
+            entity, {QuotaKey.PRODUCER_BYTE_RATE: None, QuotaKey.CONSUMER_BYTE_RATE: None}
+        )
+
+    async def throttle(self):
+        with patch.object(self.shard, "record_delays_ms", {self.get_id("plain"): 1.0}):
+            await self.receive(self.produce())
+
+    async def depose(self):
+        await self.receive(self.produce())
+        await self.lead(2)
+        await self.exchange()
+        await self.lead(1)
+
+    async def erase(self):
+        await self.receive(self.produce())
+        await self.node.erasures.erase("plain", b"k0")
+
+    async def truncate(self):
+        await self.receive(self.produce())
+        for place in PLACES:
+            with suppress(PolicyViolationError):
+                await self.cluster[1].partition(*place).raise_log_start(-1)
+
+    async def recreate(self):
+        await self.node.topic_admin.delete_topic("plain")
+        await self.create("plain")
+        await self.lead(1)
+
+    async def transact(self, is_commit):
+        node_id = self.node.coordinators.find_coordinator("transaction", "tx").node_id
+        coordinator = self.cluster.node(node_id).transactions
+        identity = await coordinator.init("tx", 60_000)
+        for number, name in enumerate(("tx", None)):
+            producer = Producer(*identity, number, is_transactional=bool(name))
+            batch = encode_batch([Record(0, NOW_MS, b"t", b"t")], base_offset=0, producer=producer)
+            self.producer.send("produce", 12, produce_request(batch, topic="stream", transactional_id=name))
+            await self.receive(1)
+        await self.exchange()
+        await coordinator.end("tx", identity, is_commit=is_commit)
+
+
+def count_calls(monkeypatch, counts, kind, name):
+    """Count the calls of a method by whether it has declined."""
+    method = getattr(kind, name)
+
+    def counted(*arguments):
+        result = method(*arguments)
+        counts[name, bool(result)] += 1
+        return result
+
+    monkeypatch.setattr(kind, name, counted)
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(one, marks=pytest.mark.evidence) for one in range(2, 12))])
+async def test_the_short_paths_change_no_response_and_no_record(seed, monkeypatch):
+    counts, stories = Counter(), []
+    for method in ((Partition, "try_append"), (Partition, "read_tail"), (RequestFrameReader, "skip_frame")):
+        count_calls(monkeypatch, counts, *method)
+    if seed % 2:
+        monkeypatch.setattr(kernel, "compiled", None)
+    for _ in range(2):
+        async with node_cluster(3, shards_per_node=1, components={"now_ms": lambda: NOW_MS}) as cluster:
+            stories.append(await Story(cluster, seed).run())
+        monkeypatch.setattr(PartitionService, "get_resolved", lambda _: NOTHING_RESOLVED)
+    for short, general in zip(stories[0].log, stories[1].log, strict=True):
+        assert short == general
+    assert len(counts) == 5
+    assert min(counts.values()) > 50, counts
+    assert len(stories[0].codes) >= 14
+
+
+@pytest.mark.parametrize("codec", Compression)
+async def test_a_series_of_any_codec_gets_a_response_for_each_request_when_its_commit_fails(codec):
+    async with node_cluster(1) as cluster:
+        node = cluster.node(1)
+        await node.topic_admin.create_topic(NewTopic(name="t", partitions=1, configs=TOPICS["compacted"]))
+        client = Client(server := make_server(node))
+        request = produce_request(batch_of(b"v", timestamp_ms=NOW_MS, compression=codec))
+        await client.call("produce", 10, request)
+        sent = [client.send("produce", 10, request) for _ in range(9)]
+        client.flush()
+        assert len(client.connection._in_flight) == 1
+        client.connection.sweep(60_000, is_backlog_high=False)
+        found = [await client.receive() for _ in sent]
+        assert [(at, produced(one).error_code) for at, one in found] == [
+            (at, ErrorCode.REQUEST_TIMED_OUT) for at in sent
+        ]
+        assert server.metrics.requests[0] == sum(server.metrics.produces.counts) == 10
+
+
+@pytest.mark.parametrize(("depth", "call_count"), [(1, 3), (2, 0)])
+async def test_only_a_producer_that_never_pipelines_shortens_the_rounds(depth, call_count):
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        client = Client(make_server(cluster.node(1)))
+        with patch.object(cluster.node(1).partitions, "shorten_rounds") as shorten:
+            for _ in range(UNPIPELINED_MIN + 3):
+                for _ in [client.send("produce", 10, produce_request()) for _ in range(depth)]:
+                    await client.receive()
+        assert shorten.call_count == call_count
