@@ -12,7 +12,7 @@ Real clients saturate a small machine, so a C program replays their requests for
 - `hold`: one run of `dashboards` at `--rate` for `--minutes`, during which splits must be sealed and logs packed.
 
 A single node is pinned to the first core, and the clients and a JVM's compiler threads to the last. CPU includes child
-processes, and excludes those threads. Kafka is started and warmed once. Timesplit and `--base` take turns, with new
+processes, and excludes those threads. The servers take turns. Kafka is started and warmed once, and the others get new
 nodes for each part of each run. The exit code is 1 after an error code, a wrong delivery, or a failed query.
 """
 
@@ -20,7 +20,7 @@ import argparse
 import os
 import sys
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from statistics import median
 
@@ -88,19 +88,24 @@ class Comparison:
         for source in self._sources.values():
             check_kernel(source)
 
-    def run_kafka(self) -> None:
-        args = self._args
-        names = dict.fromkeys(KAFKA_COUNTERPARTS.get(part, part) for part in args.parts if part != "hold")
-        if not names:
+    @contextmanager
+    def start_kafka(self) -> Iterator[Callable[[str, int], None]]:
+        """Yield the function that measures a part on a warm broker, which is idle between its turns."""
+        if "kafka" not in self._args.servers:
+            yield lambda *_: None
             return
-        with self.problems.catch("aborted"), ApacheKafka(args.nodes) as kafka:
+        with ApacheKafka(self._args.nodes) as kafka:
             server = Server("kafka", kafka.address, kafka.pids)
-            parts = Parts(server, args, self.problems, has_dashboards=False)
+            parts = Parts(server, self._args, self.problems, has_dashboards=False)
             with pin_to_cores(server):
-                parts.warm_up(args.kafka_warmup)
-                for number in range(1, args.runs + 1):
-                    for part in names:
-                        self._measure(server.name, parts, part, number)
+                parts.warm_up(self._args.kafka_warmup)
+
+            def run_part(part: str, number: int) -> None:
+                if part != "hold" and KAFKA_COUNTERPARTS.get(part) not in self._args.parts:
+                    with self.problems.catch("aborted"), pin_to_cores(server):
+                        self._measure(server.name, parts, KAFKA_COUNTERPARTS.get(part, part), number)
+
+            yield run_part
             for process in kafka.processes:
                 process.kill()  # An orderly shutdown would sync every partition.
 
@@ -143,11 +148,11 @@ def _format(value: float) -> str:
 def run(args: argparse.Namespace) -> None:
     print(f"nodes: {args.nodes}, load average: {os.getloadavg()[0]:.1f}", flush=True)
     comparison = Comparison(args)
-    if "kafka" in args.servers:
-        comparison.run_kafka()
-    for part in args.parts:
-        for number in [1] if part == "hold" else range(1, args.runs + 1):
-            comparison.run_timesplit(part, number)
+    with comparison.start_kafka() as run_kafka:
+        for part in args.parts:
+            for number in [1] if part == "hold" else range(1, args.runs + 1):
+                run_kafka(part, number)
+                comparison.run_timesplit(part, number)
     comparison.print_medians()
     print(f"Problems: {comparison.problems}")
     sys.exit(bool(comparison.problems.counts))

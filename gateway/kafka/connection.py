@@ -27,6 +27,7 @@ from ..authentication.errors import LoginRefusedError
 from ..authentication.sasl_exchange import MESSAGE_BYTES_MAX
 from ..descriptor_reserve import RESERVE, ListenerKind
 from ..wire.errors import MalformedError
+from ..wire.messages.produce import ProduceRequest
 from .authentication import ConnectionLogin
 from .context import PENDING, Buffer, RequestContext, ServerContext
 from .dispatch import PRODUCE, read_request
@@ -40,6 +41,7 @@ from .produce_series import ProduceSeries
 from .quotas import RequestUsage
 from .redirect_limiter import RedirectLimiter
 from .tls_drain import TlsDrainTransport
+from .wait_detector import WaitDetector
 from .wrong_port import send_wrong_port_response
 
 log = logging.getLogger(__name__)
@@ -48,8 +50,6 @@ log = logging.getLogger(__name__)
 ZERO_COPY_BYTES = 16 * 1024
 # The number of response parts that are buffered before a write.
 PARTS_MAX = 64
-# After this many Produce requests in a row that were alone in flight, a producer seems to wait for each response.
-UNPIPELINED_MIN = 32
 
 
 # Bit flags for the reasons why a connection is blocked. They are plain integers because every request tests them
@@ -113,7 +113,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._mute_end_s = 0.0
         """The timer that ends quota throttling, or None if the connection is not throttled."""
         self._close_reason = CloseReason.BY_PEER
-        self._frames_started = self._unpipelined_count = 0
+        self._waits, self._now_us = WaitDetector(), server.context.loop_budget.now_us
+        self._frames_started = 0
         self._last_read_ms = self._frame_started_ms = self._writing_since_ms = server.now_ms
         self._swept_bytes = 0
         self._swept_write_bytes = 0
@@ -276,7 +277,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 # Before a login it is not known whose quota applies.
                 context.usage = RequestUsage(len(frame))
             if context.route.key == PRODUCE:
-                self._prepare_produce(context, frame)
+                self._prepare_produce(context, frame, cast("ProduceRequest", request))
             outcome = context.route.handle(request, context)
             if context.usage is not None:
                 context.usage.pause()
@@ -302,18 +303,15 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if len(self._in_flight) >= self._server_context.settings.inflight_requests_max:
             self._blocked |= BLOCKED_ON_IN_FLIGHT
 
-    def _prepare_produce(self, context: RequestContext, frame: memoryview) -> None:
-        """Let the requests behind this one join it, or keep commits frequent for a producer that never pipelines."""
-        if self._reader.has_unread:
-            self._unpipelined_count = 0
-            if context.usage is None and type(self._transport) is not TlsDrainTransport:
-                context.series = ProduceSeries(self._reader, frame, context.route)
-        elif self._in_flight:
-            self._unpipelined_count = 0
-        elif self._unpipelined_count < UNPIPELINED_MIN:
-            self._unpipelined_count += 1
-        elif not self._has_unacknowledged_writes:
+    def _prepare_produce(self, context: RequestContext, frame: memoryview, request: ProduceRequest) -> None:
+        """Keep commits frequent for a producer that waits for them, and let the requests behind this one join it."""
+        if self._in_flight:
+            self._waits.sent_us = self._now_us()
+        elif self._waits.begin_burst(request, self._now_us()):
             self._server_context.node.partitions.shorten_rounds()
+        may_join = self._reader.has_unread and not context.held_bytes and context.usage is None
+        if may_join and type(self._transport) is not TlsDrainTransport:
+            context.series = ProduceSeries(self._reader, frame, context.route, context.correlation_id)
 
     def _start_coroutine(self, context: RequestContext, work: Coroutine[object, object, object]) -> None:
         self._blocked |= BLOCKED_ON_HANDLER
@@ -469,6 +467,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         in_flight = self._in_flight
         while in_flight and in_flight[0].is_complete and not self._blocked & BLOCKED_ON_WRITE:
             self._enqueue_output(in_flight.popleft().parts)
+        if not in_flight:
+            self._waits.responded_us = self._now_us()
         if self._out:
             self._flush_output()
         if (
@@ -516,6 +516,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
         for context in tuple(self._in_flight):
             if context.expire is not None and now_ms >= context.expires_ms:
                 context.expire()
+        if self._in_flight and (series := self._in_flight[0].series) is not None and (parts := series.take_committed()):
+            self._out += parts
+            self._flush_output()
         if self._blocked & BLOCKED_ON_WRITE and self._transport is not None:
             self._update_backlog()
             waiting_bytes = self._unread_bytes

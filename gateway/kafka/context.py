@@ -179,8 +179,9 @@ class RequestContext(msgspec.Struct, eq=False):
     def encode_frame(self, response: object) -> Sequence[Buffer]:
         if self.usage is not None:
             return self.server.quotas.charge_and_encode(self, self.usage, response)
-        if self.series is not None:
-            return self.series.encode_frames(self.correlation_id, response)
+        series, self.series = self.series, None
+        if series is not None and series.joined_count:
+            return series.encode_frames(response)
         return self.route.encode_frame(self.correlation_id, response)
 
     def skip_response(self) -> None:

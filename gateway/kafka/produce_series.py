@@ -1,15 +1,16 @@
 """Handles consecutive Produce requests of a connection as one *series*, which still gets one response for each.
 
 librdkafka sends a request for each partition, so each batch would pay the fixed cost of a request. A series is no
-larger than one small frame, and so counts as one request in flight. Its responses are sent when all are known.
+larger than one small frame, and so counts as one request in flight. Its responses are sent when all are known, or
+at the connection's next sweep as far as they are.
 """
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, cast
 
 from ..wire.errors import MalformedError
-from ..wire.messages.produce import ProduceRequest, ProduceResponse
+from ..wire.messages.produce import NodeEndpoint, ProduceRequest, ProduceResponse, TopicProduceResponse
 from ..wire.primitives import Buffer
 from .fair_scheduling import TimeSlice
 from .frames import RequestFrameReader
@@ -24,13 +25,15 @@ _OPTIONS_BYTES: Final = 6
 
 
 class ProduceSeries:
-    """`first` is the frame that `reader` has just returned, and `joined` has the correlation ids of the others."""
+    """`first` is the frame that `reader` has just returned. The handler sets `topics`, with one for each request."""
 
-    __slots__ = ("_first", "_reader", "_route", "joined")
+    __slots__ = ("_first", "_ids", "_reader", "_route", "_sent_count", "joined_count", "topics")
 
-    def __init__(self, reader: RequestFrameReader, first: memoryview, route: Route) -> None:
+    def __init__(self, reader: RequestFrameReader, first: memoryview, route: Route, correlation_id: int) -> None:
         self._reader, self._first, self._route = reader, first, route
-        self.joined: list[int] = []
+        self._ids = [correlation_id]
+        self._sent_count = self.joined_count = 0
+        self.topics: Sequence[TopicProduceResponse] = ()
 
     def extend(self, try_append: Callable[[ProduceRequest], bool], time_slice: TimeSlice) -> None:
         """Consume the following requests while they have equal options, and `try_append` accepts their only batch.
@@ -57,18 +60,27 @@ class ProduceSeries:
             if not try_append(request):
                 return
             reader.skip_frame(frame)
-            self.joined.append(correlation_id)
+            self._ids.append(correlation_id)
+            self.joined_count += 1
             room_bytes -= len(frame)
 
-    def encode_frames(self, correlation_id: int, response: object) -> list[Buffer]:
-        """Split the response of the series, which has one topic for each request, and encode the parts."""
-        encode, whole = self._route.encode_frame, cast("ProduceResponse", response)
-        if not self.joined:
-            return encode(correlation_id, response)
+    def take_committed(self) -> list[Buffer]:
+        """Encode the leading requests that have succeeded, so that a stalled shard cannot make them time out."""
+        end = self._sent_count
+        while end < self.joined_count and self.topics[end].partition_responses[0].base_offset >= 0:
+            end += 1
+        return self._encode_until(end, ())
+
+    def encode_frames(self, response: object) -> list[Buffer]:
+        """Encode the remaining responses, given the one for the whole series."""
+        return [b"".join(self._encode_until(len(self._ids), cast("ProduceResponse", response).node_endpoints))]
+
+    def _encode_until(self, end: int, endpoints: Sequence[NodeEndpoint]) -> list[Buffer]:
         parts: list[Buffer] = []
-        for own_id, topic in zip([correlation_id, *self.joined], whole.responses, strict=True):
-            own = ProduceResponse([topic])
-            if whole.node_endpoints and (leader := topic.partition_responses[0].current_leader) is not None:
-                own.node_endpoints = [one for one in whole.node_endpoints if one.node_id == leader.leader_id]
-            parts += encode(own_id, own)
-        return [b"".join(parts)]
+        for at in range(self._sent_count, end):
+            own = ProduceResponse([topic := self.topics[at]])
+            if endpoints and (leader := topic.partition_responses[0].current_leader) is not None:
+                own.node_endpoints = [one for one in endpoints if one.node_id == leader.leader_id]
+            parts += self._route.encode_frame(self._ids[at], own)
+        self._sent_count = end
+        return parts

@@ -22,9 +22,9 @@ QUIET_ITERATIONS: Final = 2
 # A shard commits at once when its queue reaches one of these sizes.
 HELD_BATCHES: Final = 32
 HELD_BYTES: Final = 64 << 10
-# A round for which no writer waits holds more, if the batches are small on average.
+# A round for which no writer waits holds more, as long as its `bulk_bytes`, those in large batches, stay below that.
 HELD_BATCHES_MAX: Final = 1_024
-SMALL_BATCH_BYTES: Final = 4 << 10
+LARGE_BATCH_BYTES: Final = 7 << 10
 # Rounds are used after a window with this many arrivals, for this many partitions.
 WINDOW_S: Final = 0.25
 ARRIVALS_MIN: Final = 40
@@ -69,12 +69,12 @@ class CommitPacer:
         if not self._is_pacing:
             self._pipelines.count_arrivals(propose, count, overlap_count)
 
-    def hold(self, propose: Callable[[], None], count: int, size_bytes: int) -> bool:
+    def hold(self, propose: Callable[[], None], count: int, size_bytes: int, bulk_bytes: int) -> bool:
         """Return whether a queue of this size waits, in which case `propose` is called at the end of the round."""
         is_small = count < HELD_BATCHES and size_bytes < HELD_BYTES
         if not self._is_pacing:
             return is_small and self._pipelines.is_holding(propose)
-        if not is_small and (self._is_awaited or count >= HELD_BATCHES_MAX or size_bytes >= count * SMALL_BATCH_BYTES):
+        if not is_small and (self._is_awaited or count >= HELD_BATCHES_MAX or bulk_bytes >= HELD_BYTES):
             return False
         if not self._held:
             now_s = (loop := asyncio.get_running_loop()).time()

@@ -72,7 +72,7 @@ from .commands.append import Append
 from .commands.clock import RecordArrivalTime
 from .commands.command import COMMAND_HEAD, Command, CommandPosition
 from .commands.table import COMMANDS, CommandTable, decode_body, encode
-from .commit_pacer import CommitPacer
+from .commit_pacer import LARGE_BATCH_BYTES, CommitPacer
 from .decompression_budget import DecompressionBudget
 from .disk_allowance import DiskAllowance
 from .idempotent_producers import ProducerSequence
@@ -194,7 +194,7 @@ class Shard:
         self._is_closing = False
 
         self._queued: list[_PendingCommand] = []
-        self._queued_bytes = 0
+        self._queued_bytes = self._bulk_bytes = 0
         self._is_flush_due = False
         # Whether the queue must not wait for a round of the pacer.
         self._is_urgent = False
@@ -596,6 +596,8 @@ class Shard:
         self._queued.append(pending)
         self._queued_bytes += pending.size
         self._inflight_bytes += pending.size
+        if pending.size >= LARGE_BATCH_BYTES:
+            self._bulk_bytes += pending.size
         # Nothing may be proposed during `apply`, because the Raft group is in the middle of an update.
         if self._queued_bytes >= self._settings.buffer_bytes and not self._is_applying:
             self._propose()
@@ -617,7 +619,7 @@ class Shard:
         """Leave a queue of a few small batches to the end of the pacer's round, if there is one."""
         if self._pacer is None or self._is_urgent:
             return False
-        return self._pacer.hold(self._end_round, len(self._queued), self._queued_bytes)
+        return self._pacer.hold(self._end_round, len(self._queued), self._queued_bytes, self._bulk_bytes)
 
     def shorten_rounds(self) -> None:
         if self._pacer is not None:
@@ -634,7 +636,8 @@ class Shard:
 
     def _propose(self) -> None:
         pending, size = self._queued, self._queued_bytes
-        self._queued, self._queued_bytes, self._is_urgent, self._is_log_checked = [], 0, False, False
+        self._queued, self._queued_bytes, self._bulk_bytes = [], 0, 0
+        self._is_urgent = self._is_log_checked = False
         try:
             proposal = self.group.propose(_build_entry_body(pending))
         except RaftError as error:
@@ -788,7 +791,7 @@ class Shard:
         self._unpersisted.clear()
         self._queued = []
         self._duplicate_waiters.clear()
-        self._queued_bytes = self._inflight_bytes = 0
+        self._queued_bytes = self._bulk_bytes = self._inflight_bytes = 0
         for one in on_done:
             self._complete(one, error)
         self._notify_idle()

@@ -125,7 +125,7 @@ Chunk = Sequence[tuple[memoryview | None, BatchHeader]] | RecordPositions
 """Batches with their headers, or their records. A batch is None if it has no events (a marker or an aborted batch)."""
 
 
-def measure_chunk(chunk: Chunk) -> tuple[int, int]:
+def _measure_chunk(chunk: Chunk) -> tuple[int, int]:
     """Return the number of records and their stored size."""
     if isinstance(chunk, RecordPositions):
         return len(chunk.offsets), len(chunk.payload)
@@ -221,7 +221,7 @@ class LivePartition:
 
     def try_decode_inline(self, chunk: Chunk) -> DecodedEvents | None:
         """Decode a small chunk on the event loop, or return None if that would take too long."""
-        count, size_bytes = measure_chunk(chunk)
+        count, size_bytes = _measure_chunk(chunk)
         if count > INLINE_RECORDS_MAX or size_bytes > INLINE_BYTES_MAX:
             return None
         return self._try_decode(chunk, INLINE_BYTES_MAX)

@@ -18,11 +18,12 @@ import anyio.to_thread
 
 from raft.observers import Observers
 from store.index.tick_emission import Ledger
+from store.records.batches import RecordPositions
 
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardingError, UnknownTopicIdError
 from ..shards.partition_log import DecodedBatchCache, PartitionLog
 from ..shards.shard import Shard
-from .live_index import CHUNK_BYTES, Chunk, DecodedEvents, LivePartition, LiveTopic, PartitionReader, measure_chunk
+from .live_index import CHUNK_BYTES, Chunk, DecodedEvents, LivePartition, LiveTopic, PartitionReader
 from .local_topics import LocalTopic, LocalTopics
 from .views.visible_ticks import VisibleTicks
 
@@ -31,8 +32,6 @@ SLICE_MS = 2
 AWAITED_SLICE_MS = 8
 # While queries of further topics wait, a slice is as long as the rest of the last iteration, up to this limit.
 QUEUED_SLICE_MS_MAX = 40
-# One call of a thread decodes at most this many chunks, and takes no further one after `CHUNK_BYTES`.
-JOINT_CHUNKS_MAX = 8
 # A failed index is rebuilt after this delay, which doubles with each further failure.
 REBUILD_PAUSE_S = 1.0
 REBUILD_PAUSE_MAX_S = 60.0
@@ -319,7 +318,8 @@ class LiveIndexer:
                     await self._insert(topic, partition, chunk, events)
                 else:
                     large[partition] = chunk
-                    large_bytes += max(measure_chunk(chunk)[1], CHUNK_BYTES // JOINT_CHUNKS_MAX)
+                    # Other chunks may be compressed, so only one of them is decoded at a time.
+                    large_bytes += len(chunk.payload) if isinstance(chunk, RecordPositions) else CHUNK_BYTES
             if partition not in large:
                 topic.finish_chunk(partition)
             elif large_bytes >= CHUNK_BYTES:

@@ -9,6 +9,7 @@ import pytest
 from gateway.wire import compiled_produce
 from gateway.wire.errors import MalformedError, UnencodableError
 from gateway.wire.messages import produce
+from sharding.shards.admission import SMALL_BYTES_MAX, TopicPolicy, try_check_small
 from store import kernel
 from store.errors import BatchError
 from store.model.events import Record
@@ -108,9 +109,16 @@ def _make_batch(rng: random.Random) -> bytes:
     return damaged(rng, bytes(batch), 0) if rng.random() < 0.15 else bytes(with_valid_crc(batch))
 
 
-def _validate(batch: memoryview) -> tuple[batches.BatchHeader, batches.TimeBounds]:
-    header = batches.validate_batch(batch)
-    return header, batches.time_bounds(batch, header)
+def _validate(batch: memoryview) -> tuple:
+    if (located := batches.try_locate_plain(batch)) is not None:
+        assert located.values() == batches.locate_records(batch).values()
+    policies = [TopicPolicy.from_configs({"cleanup.policy": one}) for one in ("delete", "compact")]
+    checked = [try_check_small(policy, batch) for policy in policies if len(batch) <= SMALL_BYTES_MAX]
+    try:
+        header = batches.validate_batch(batch)
+        return checked, header, batches.time_bounds(batch, header)
+    except BatchError as error:
+        return checked, type(error)
 
 
 def _compare(compiled: ModuleType, subject: str, function: Callable[..., object], *arguments: object) -> Iterator[str]:

@@ -12,6 +12,7 @@ from tests.simulation.engines import ENGINES
 from tests.simulation.options import draw_options
 from tests.simulation.run import HASHED_TYPES, deterministic_hashes, simulate
 from tests.simulation.search import search_for_events
+from tests.support.short_paths import count_short_paths
 from tests.support.tiers import sampled
 
 ROOT = Path(__file__).parent.parent.parent
@@ -32,12 +33,16 @@ PRINT_DIGESTS = (
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize(("seed", "engine"), HISTORIES)
-def test_a_history_is_clean(seed: int, engine: str) -> None:
+def test_a_history_is_clean(seed: int, engine: str, monkeypatch) -> None:
     """Faults may prevent all progress. The search then continues with the same options."""
+    counts = count_short_paths(monkeypatch)
     options = draw_options(seed, seconds=2.0, has_streams=seed == STREAM_SEED)
     expected = ["records acknowledged", "merges"] if options.has_streams else ["records acknowledged"]
     outcome = search_for_events(simulate, expected, seed, engine=engine, **asdict(options))
     assert outcome.seed < seed + 8, "most histories make no progress"
+    if seed == 0:
+        assert counts["try_append", True]
+        assert counts["read_tail", True]
 
 
 @pytest.mark.timeout(240)

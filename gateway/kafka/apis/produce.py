@@ -101,8 +101,9 @@ def handle(request: ProduceRequest, context: RequestContext) -> object:
         for step in steps:
             return _continue(operation, chain([step], steps))
     elif (series := context.series) is not None:
+        series.topics = operation.topics
         series.extend(operation.try_append_request, context.time_slice)
-        context.server.metrics.requests[context.route.key] += len(series.joined)
+        context.server.metrics.requests[context.route.key] += series.joined_count
     return operation.end()
 
 
@@ -436,7 +437,7 @@ class _ProduceOperation(msgspec.Struct, eq=False):
 
     def build_response(self) -> ProduceResponse:
         series = self.context.series
-        count = 1 if series is None else 1 + len(series.joined)
+        count = 1 if series is None else 1 + series.joined_count
         self.context.server.metrics.produces.add(perf_counter_ns() - self.started_ns, count)
         response = ProduceResponse(self.topics, self.throttle_ms)
         if self.leaders:

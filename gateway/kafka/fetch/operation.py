@@ -46,6 +46,8 @@ JOINED_BYTES_MAX = 64 << 10
 """The records of a response are copied into one buffer up to this size."""
 TAIL_BYTES_MAX = 64 << 10
 """The most that a partition's short path reads, because it copies the batches."""
+COPIED_BYTES_MAX = 1 << 20
+"""Beyond this size, a response takes no further short path and is not joined."""
 SMALL_READ_BYTES = 8 << 10
 """Each partition with records adds this much to `JOINED_BYTES_MAX` and `PACED_BYTES_MAX`."""
 PACED_RESPONSES = 8
@@ -227,7 +229,7 @@ class FetchOperation:
     def _try_read_tail(self, cached: CachedPartition) -> bool:
         """Do the work of `_add_entry` and `_read` on the partition's short path, or return False."""
         limit = cached.bytes_max if cached.bytes_max < self._bytes_left else self._bytes_left
-        if (partition := cached.short) is None or limit <= 0:
+        if (partition := cached.short) is None or limit <= 0 or self._bytes_max - self._bytes_left > COPIED_BYTES_MAX:
             return False
         result = partition.read_tail(cached.offset, cached.epoch, limit if limit < TAIL_BYTES_MAX else TAIL_BYTES_MAX)
         if result is None:
@@ -435,7 +437,8 @@ class FetchOperation:
             self._drop_revoked()
         news = self._encode_news()
         topic_count, parts = state.encode_topics(self._codec, news, is_full=self._is_full)
-        if self._bytes_max - self._bytes_left <= JOINED_BYTES_MAX + SMALL_READ_BYTES * len(self._served):
+        joined_bytes_max = JOINED_BYTES_MAX + SMALL_READ_BYTES * len(self._served)
+        if self._bytes_max - self._bytes_left <= min(joined_bytes_max, COPIED_BYTES_MAX):
             parts = [b"".join(parts)]
         self._prepare_next_request()
         state.release(server.now_ms())

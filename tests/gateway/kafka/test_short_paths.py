@@ -9,11 +9,11 @@ from unittest.mock import patch
 
 import pytest
 
-from gateway.kafka.connection import UNPIPELINED_MIN, KafkaConnection
-from gateway.kafka.frames import RequestFrameReader
+from gateway.kafka.connection import KafkaConnection
 from gateway.kafka.listener import PLAIN_LISTENER
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.settings import KafkaSettings
+from gateway.kafka.wait_detector import BURSTS_MIN
 from gateway.wire.error_codes import ErrorCode
 from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from gateway.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -29,17 +29,20 @@ from sharding.access.interfaces import (
 )
 from sharding.api.partitions import NOTHING_RESOLVED
 from sharding.api.topics import NewTopic
+from sharding.cluster.replicas.membership import Membership
 from sharding.errors import PolicyViolationError
 from sharding.services.partitions import PartitionService
-from sharding.shards.partition import Partition
+from sharding.shards.shard_state import Chain
 from store import kernel
 from store.encoding.compression import Compression
 from store.model.events import Record
 from store.model.schema import Schema
 from store.records.batches import NO_PRODUCER, Producer, encode_batch, read_header, split_batches, stamp_max_timestamp
+from tests.support.fake_clock import FakeClock
 from tests.support.node_cluster import node_cluster
 from tests.support.produce import produce_request, produced
 from tests.support.raw_kafka import RawClient, batch_of
+from tests.support.short_paths import count_short_paths
 
 pytestmark = pytest.mark.virtual_time
 NOW_MS = 1_700_000_000_000
@@ -85,8 +88,8 @@ class Transport(asyncio.Transport):
         self.pause_reading = self.resume_reading = self.is_closing = self.set_write_buffer_limits = lambda **_: False
 
 
-def make_server(node):
-    return KafkaServer(node, KafkaSettings(), wall_ms=lambda: NOW_MS, monotonic_us=int)
+def make_server(node, monotonic_us=int):
+    return KafkaServer(node, KafkaSettings(), wall_ms=lambda: NOW_MS, monotonic_us=monotonic_us)
 
 
 class Consumer:
@@ -121,7 +124,9 @@ class Story:
         for consumer in self.consumers:
             consumer.offsets = Counter({one: self.cluster[1].partition(*one).log_start for one in PLACES})
             await self.fetch(consumer, is_usual=True)
-        await self.cluster.until_equal(self.shard.shard_id)
+        await self.cluster.until_settled()
+        for place in PLACES:
+            assert len({one.partition(*place).chain.newest.producers.snapshot() for one in self.cluster.running}) == 1
         return self
 
     @property
@@ -163,7 +168,10 @@ class Story:
         rows = [Record(at, time, self.draw(b"k%d" % at, None), value) for at, time in enumerate(times)]
         if producer_id > 901:
             first = max(0, self.sequences[place, producer_id] + self.draw(0, -count, -count, 2))
-            producer, self.sequences[place, producer_id] = Producer(producer_id, self.draw(1, 0), first), first + count
+            producer, self.sequences[place, producer_id] = (
+                Producer(producer_id, self.draw(1, 0), first, self.draw(False, True)),
+                first + count,
+            )
         codec = self.random.choice([*Compression, *[Compression.NONE] * 4])
         batch = bytearray(encode_batch(rows, base_offset=0, compression=codec, producer=producer))
         stamp_max_timestamp(batch, read_header(batch), self.draw(max(times), -1))
@@ -223,6 +231,9 @@ class Story:
         for name in names:
             await self.node.topic_admin.set_topic_configs(name, {key: value})
         await asyncio.sleep(6 * (key == "late.policy"))
+        for time in (NOW_MS, NOW_MS - 900_000, NOW_MS + 2_000):
+            self.producer.send("produce", 9, produce_request(batch_of(b"{}", timestamp_ms=time), topic=names[0]))
+        await self.receive(3)
         await self.exchange()
         for name in names:
             await self.node.topic_admin.set_topic_configs(name, {key: None})
@@ -286,23 +297,12 @@ class Story:
         await coordinator.end("tx", identity, is_commit=is_commit)
 
 
-def count_calls(monkeypatch, counts, kind, name):
-    """Count the calls of a method by whether it has declined."""
-    method = getattr(kind, name)
-
-    def counted(*arguments):
-        result = method(*arguments)
-        counts[name, bool(result)] += 1
-        return result
-
-    monkeypatch.setattr(kind, name, counted)
-
-
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(one, marks=pytest.mark.evidence) for one in range(2, 12))])
 async def test_the_short_paths_change_no_response_and_no_record(seed, monkeypatch):
-    counts, stories = Counter(), []
-    for method in ((Partition, "try_append"), (Partition, "read_tail"), (RequestFrameReader, "skip_frame")):
-        count_calls(monkeypatch, counts, *method)
+    counts, stories = count_short_paths(monkeypatch), []
+    monkeypatch.setattr(Membership, "_find_transfer_target", lambda *_: None)
+    # Sessions serve partitions in the order of a set of the changed ones.
+    monkeypatch.setattr(Chain, "__hash__", lambda _: 0)
     if seed % 2:
         monkeypatch.setattr(kernel, "compiled", None)
     for _ in range(2):
@@ -335,13 +335,50 @@ async def test_a_series_of_any_codec_gets_a_response_for_each_request_when_its_c
         assert server.metrics.requests[0] == sum(server.metrics.produces.counts) == 10
 
 
-@pytest.mark.parametrize(("depth", "call_count"), [(1, 3), (2, 0)])
-async def test_only_a_producer_that_never_pipelines_shortens_the_rounds(depth, call_count):
+async def test_a_stalled_shard_delays_the_earlier_responses_of_a_series_only_until_the_sweep():
+    async with node_cluster(1, shards_per_node=2) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=2))
+        client, stalled = Client(make_server(cluster.node(1))), cluster[1].partition("t", 1).shard
+        for index in range(2):
+            await client.call("produce", 10, produce_request(partition=index))
+        with patch.object(stalled, "_try_hold", return_value=True):
+            sent = [client.send("produce", 10, produce_request(partition=index)) for index in (0, 0, 1, 0)]
+            client.flush()
+            for _ in range(2):
+                await asyncio.sleep(0.1)
+                client.connection.sweep(0, is_backlog_high=False)
+            found = [await client.receive() for _ in range(2)]
+        stalled._end_round()
+        found += [await client.receive() for _ in range(2)]
+        assert [(at, produced(one).base_offset) for at, one in found] == [*zip(sent, (1, 2, 1, 3), strict=True)]
+
+
+async def test_an_old_version_cannot_send_zstd_on_the_short_path():
     async with node_cluster(1) as cluster:
         await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
-        client = Client(make_server(cluster.node(1)))
+        client, request = (
+            Client(make_server(cluster.node(1))),
+            produce_request(batch_of(b"v", compression=Compression.ZSTD)),
+        )
+        codes = [produced(await client.call("produce", version, request)).error_code for version in (7, 6)]
+        assert codes == [0, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE]
+
+
+@pytest.mark.parametrize(
+    ("depth", "width", "pause_ms", "call_count"), [(1, 1, 5, 3), (5, 1, 1, 3), (1, 1, 100, 0), (5, 9, 1, 0)]
+)
+async def test_only_a_producer_that_waits_for_responses_shortens_the_rounds(depth, width, pause_ms, call_count):
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        clock, request = FakeClock(0), produce_request()
+        client = Client(make_server(cluster.node(1), lambda: clock.now_ms() * 1_000))
+        request.topic_data *= width
         with patch.object(cluster.node(1).partitions, "shorten_rounds") as shorten:
-            for _ in range(UNPIPELINED_MIN + 3):
-                for _ in [client.send("produce", 10, produce_request()) for _ in range(depth)]:
+            for _ in range(BURSTS_MIN + 3):
+                sent = [client.send("produce", 10, request) for _ in range(depth)]
+                client.flush()
+                clock.advance(40)
+                for _ in sent:
                     await client.receive()
+                clock.advance(pause_ms)
         assert shorten.call_count == call_count

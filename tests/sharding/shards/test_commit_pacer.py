@@ -59,7 +59,7 @@ async def pace(load, *, count=1, pause_s=0.002, is_awaited=False):
         if is_awaited:
             pacer.shorten_rounds()
         pacer.count_arrivals(propose, range(number, number + count), count, 0)
-        if not pacer.hold(propose, count, 100):
+        if not pacer.hold(propose, count, 100, 0):
             propose()
     return pacer, sum(3 <= at_s < 5 for at_s in commits_s) / 2
 
@@ -68,14 +68,14 @@ async def pace(load, *, count=1, pause_s=0.002, is_awaited=False):
 async def test_rounds_follow_the_load_and_hold_only_small_batches(load, round_s):
     pacer, rate = await pace(load)
     assert rate == pytest.approx(1 / round_s, rel=0.2)
-    queues = [(200, 200_000), (HELD_BATCHES_MAX, 200_000), (12, 200_000)]
+    queues = [(200, 200_000, 0), (HELD_BATCHES_MAX, 200_000, 0), (200, 200_000, 80_000)]
     assert [pacer.hold(list, *queue) for queue in queues] == [True, False, False]
 
 
 async def test_rounds_stay_short_and_small_while_a_writer_waits_for_them():
     pacer, rate = await pace(0.9, is_awaited=True)
     assert rate == pytest.approx(1 / ROUND_S_MIN, rel=0.2)
-    assert not pacer.hold(list, HELD_BATCHES, 100)
+    assert not pacer.hold(list, HELD_BATCHES, 100, 0)
 
 
 @pytest.mark.parametrize(("load", "is_paced"), [(0.1, False), (0.9, True)])
