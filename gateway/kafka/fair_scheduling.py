@@ -26,14 +26,13 @@ T = TypeVar("T")
 class LoopBudget:
     """The time per event loop iteration for the backlog, and the queue of the callbacks and tasks that wait for it.
 
-    A turn lasts at least `spare_us` for a callback, and `slice_us` for a task. While the budget is in use or the queue
-    is not empty, `_renew` is scheduled for the next iteration.
+    A turn lasts at least `slice_us`. While the budget is in use or the queue is not empty, `_renew` is scheduled
+    for the next iteration.
     """
 
-    def __init__(self, slice_us: int, spare_us: int, now_us: Callable[[], int]) -> None:
+    def __init__(self, slice_us: int, now_us: Callable[[], int]) -> None:
         self.slice_us = slice_us
         self.now_us = now_us
-        self._spare_us = spare_us
         self._ends_us: int | None = None
         self._is_due = False
         self._yielded_us = 0
@@ -44,7 +43,7 @@ class LoopBudget:
         """Whether a connection must `wait` before it starts another request."""
         now_us = self.now_us()
         if self._ends_us is None:
-            self._ends_us = now_us + self._spare_us
+            self._ends_us = now_us + self.slice_us
             self._schedule_renewal()
         return now_us >= self._ends_us
 
@@ -65,20 +64,20 @@ class LoopBudget:
             return
         # The loop does not sleep while this call is scheduled, so it has worked since then.
         now_us, granted_us = self.now_us(), 0
-        ends_us = now_us + max(self._spare_us, min(now_us - self._yielded_us, BUDGET_US_MAX))
+        ends_us = now_us + max(self.slice_us, min(now_us - self._yielded_us, BUDGET_US_MAX))
         try:
             for count in range(len(self._waiting), 0, -1):
-                share_us = (ends_us - now_us - granted_us) // count
+                turn_us = max(self.slice_us, (ends_us - now_us - granted_us) // count)
                 if not isinstance(waiter := self._waiting.popleft(), asyncio.Future):
-                    self._ends_us = now_us + max(self._spare_us, share_us)
+                    self._ends_us = now_us + turn_us
                     waiter()
                 elif not waiter.done():
-                    waiter.set_result(turn_us := max(self.slice_us, share_us))
+                    waiter.set_result(turn_us)
                     granted_us += turn_us
                 if (now_us := self.now_us()) + granted_us >= ends_us:
                     break
         finally:
-            self._is_due, self._ends_us = False, min(ends_us - granted_us, now_us + self._spare_us)
+            self._is_due, self._ends_us = False, min(ends_us - granted_us, now_us + self.slice_us)
             self._schedule_renewal()
             # Tasks take their turns just before the next renewal, and those must not count as other work.
             self._yielded_us += granted_us

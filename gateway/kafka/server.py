@@ -78,7 +78,7 @@ class KafkaServer:
             audit=audit or AuditLog(),
             quotas=QuotaManager(node.access, self.metrics, self._monotonic_ms),
             thread_limiter=anyio.CapacityLimiter(settings.batch_checkers),
-            loop_budget=LoopBudget(settings.turn_us, settings.spare_us, monotonic_us),
+            loop_budget=LoopBudget(settings.turn_us, monotonic_us),
             backlog=ResponseBacklog(settings.unread_budget_bytes),
             fetch_cache=FetchCache(settings.fetch_state_bytes),
             fetch_pacer=FetchPacer(monotonic_us, busy_us),

@@ -39,9 +39,7 @@ class KafkaSettings:
     inflight_requests_max: int = 64
     """The in-flight requests per connection at which reading stops. It exceeds all client defaults (5 to 10)."""
     turn_us: int = 1_000
-    """The time slice after which a request that lists very many items yields to other requests."""
-    spare_us: int = 200
-    """The least time per event loop iteration that all connections share for pipelined requests after their first."""
+    """The least time after which a long request, or the pipelined requests of all connections, yield to other work."""
     slow_requests_max: int = 8_192
     """The limit on concurrent handler coroutines: one per connection, most of them waiting for a rebalance."""
     large_requests_max: int = 8

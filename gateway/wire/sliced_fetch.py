@@ -34,6 +34,7 @@ RACKS_FROM: Final = 11
 FLEXIBLE_FROM: Final = 12
 TOPIC_IDS_FROM: Final = 13
 NO_REPLICA_ID_FROM: Final = 15
+JOINED_BYTES_MAX: Final = 16 << 10
 
 _OFFSETS: Final = Struct(">ihqqq")
 _ABORTED: Final = Struct(">qq")
@@ -172,7 +173,7 @@ class FetchCodec:
     def encode_response(self, response: SlicedResponse) -> list[Buffer]:
         rest, at = b"".join(fetch.RESPONSE_ENCODERS[self.version](response)), self._response_head_bytes
         parts = [rest[:at] + self.encode_length(response.topic_count), *response.parts, rest[at + len(self._empty) :]]
-        return parts if len(response.parts) > 1 else [b"".join(parts)]
+        return parts if len(parts) > 3 or len(parts[1]) > JOINED_BYTES_MAX else [b"".join(parts)]
 
 
 def _encode_old_offsets(*fields: int) -> bytes:

@@ -738,10 +738,9 @@ class Shard:
 
     def _execute(self, command: Command, at: CommandPosition) -> object:
         result = command.execute(self.state, at)
-        if isinstance(command, Append):
-            self._observers.notify_append(
-                self.state.chains[command.topic_id, command.partition].splits[-1], command, at
-            )
+        if type(command) is Append:
+            split = self.state.chains[command.topic_id, command.partition].splits[-1]
+            self._observers.notify_append(split, command, at)
         else:
             self._observers.notify_command(command, result, at)
         return result

@@ -338,7 +338,7 @@ async def test_a_slow_reader_is_not_disconnected() -> None:
 
 
 async def test_pipelined_requests_do_not_starve_other_connections() -> None:
-    async with served(KafkaSettings(turn_us=0, spare_us=0)) as listener:
+    async with served(KafkaSettings(turn_us=0)) as listener:
         greedy, other = await listener.connect(), await listener.connect()
         await other.call("api_versions", 3, HELLO)
         for _ in range(500):

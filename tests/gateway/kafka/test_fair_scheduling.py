@@ -18,7 +18,7 @@ from tests.support.raw_kafka import request_frame
 
 
 async def test_one_waiter_resumes_per_loop_iteration() -> None:
-    scheduler, steps = LoopBudget(0, 0, FakeClock(0).now_ms), Counter[int]()
+    scheduler, steps = LoopBudget(0, FakeClock(0).now_ms), Counter[int]()
     step = 0
 
     async def work() -> None:
@@ -35,7 +35,7 @@ async def test_one_waiter_resumes_per_loop_iteration() -> None:
 
 async def test_pipelined_requests_of_all_connections_share_one_time_slice() -> None:
     clock, steps = FakeClock(0), Counter[int]()
-    spare, step = LoopBudget(1_000, 5, clock.now_ms), 0
+    spare, step = LoopBudget(5, clock.now_ms), 0
 
     def request(connection: int, left: int) -> None:
         clock.advance(2)
@@ -57,7 +57,7 @@ async def test_pipelined_requests_of_all_connections_share_one_time_slice() -> N
 @pytest.mark.parametrize(("other_us", "share_us"), [(0, 200), (6_000, 3_000), (900_000, BUDGET_US_MAX // 2)])
 async def test_backlogs_share_as_much_time_as_other_work_has_taken(other_us, share_us) -> None:
     clock, used = FakeClock(0), []
-    budget = LoopBudget(1_000, 200, clock.now_ms)
+    budget = LoopBudget(200, clock.now_ms)
 
     def serve_backlog() -> None:
         started_us = clock.now_ms()
@@ -76,7 +76,7 @@ async def test_backlogs_share_as_much_time_as_other_work_has_taken(other_us, sha
 @pytest.mark.parametrize(("other_us", "budget_us"), [(0, 1_000), (8_000, 8_000), (900_000, BUDGET_US_MAX)])
 async def test_wide_and_pipelined_requests_share_one_budget(other_us, budget_us) -> None:
     clock, used = FakeClock(0), Counter()
-    budget = LoopBudget(1_000, 1_000, clock.now_ms)
+    budget = LoopBudget(1_000, clock.now_ms)
 
     def work(name) -> None:
         clock.advance(100)
@@ -105,7 +105,7 @@ async def test_wide_and_pipelined_requests_share_one_budget(other_us, budget_us)
 
 
 async def test_a_cancelled_waiter_does_not_delay_the_others() -> None:
-    scheduler = LoopBudget(0, 0, FakeClock(0).now_ms)
+    scheduler = LoopBudget(0, FakeClock(0).now_ms)
     first, second, third = (asyncio.create_task(TimeSlice(scheduler).checkpoint()) for _ in range(3))
     await asyncio.sleep(0)
     second.cancel()
@@ -130,7 +130,7 @@ async def test_concurrent_results_keep_their_order_and_include_rejections() -> N
         return number
 
     count = 2 * CONCURRENCY_MAX + 1
-    outcomes = await TimeSlice(LoopBudget(0, 0, FakeClock(0).now_ms)).gather(one(number) for number in range(count))
+    outcomes = await TimeSlice(LoopBudget(0, FakeClock(0).now_ms)).gather(one(number) for number in range(count))
     assert [str(outcome) for outcome in outcomes] == [
         str(UnknownTopicError(str(number))) if number % 2 else str(number) for number in range(count)
     ]
@@ -142,7 +142,7 @@ async def test_an_internal_error_in_concurrent_work_is_raised() -> None:
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        await TimeSlice(LoopBudget(0, 0, FakeClock(0).now_ms)).gather(fail() for _ in range(3))
+        await TimeSlice(LoopBudget(0, FakeClock(0).now_ms)).gather(fail() for _ in range(3))
 
 
 async def test_the_number_of_concurrent_large_requests_is_limited() -> None:
@@ -169,7 +169,7 @@ async def test_a_malformed_large_request_closes_the_connection_like_a_small_one(
 
 async def test_requests_with_very_many_items_are_answered_in_full() -> None:
     names = [f"t{number}" for number in range(500)]
-    async with served(KafkaSettings(turn_us=0, spare_us=0)) as listener:
+    async with served(KafkaSettings(turn_us=0)) as listener:
         listener.node.topic_admin.auto_creates_topics = False
         client = await listener.connect()
         found = await client.call("find_coordinator", 4, FindCoordinatorRequest(coordinator_keys=names))

@@ -278,7 +278,7 @@ async def test_the_controller_endpoint_type_is_rejected(endpoint_type: int, code
 
 @pytest.mark.parametrize("version", ALL_VERSIONS)
 async def test_a_time_sliced_response_equals_an_immediate_one(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with served(KafkaSettings(turn_us=0, spare_us=0)) as listener:
+    async with served(KafkaSettings(turn_us=0)) as listener:
         listener.node.topic_admin.auto_creates_topics = False
         listener.node.add_topic("wide", 3 * metadata.INLINE_PARTITIONS_MAX + 1)
         requests = [MetadataRequest(None if version else []), request_by_name("wide", "t", "none", creates=version < 4)]
@@ -303,7 +303,7 @@ async def test_many_partitions_are_described_and_encoded_across_loop_iterations(
             return super().__getattribute__(name)
 
     monkeypatch.setattr(metadata, "MetadataResponsePartition", CountingPartition)
-    async with served(KafkaSettings(turn_us=0, spare_us=0)) as listener:
+    async with served(KafkaSettings(turn_us=0)) as listener:
         listener.node.add_topic("wide", 2_000)
         pending = asyncio.create_task(fetch_metadata(listener, request_))
         while not pending.done():
@@ -324,7 +324,7 @@ async def test_many_partitions_are_described_and_encoded_across_loop_iterations(
 async def test_a_topic_deleted_between_time_slices_is_reported_as_missing(
     request_: MetadataRequest, expected: list[tuple[int, int]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with served(KafkaSettings(turn_us=0, spare_us=0)) as listener:
+    async with served(KafkaSettings(turn_us=0)) as listener:
         listener.node.add_topic("wide", 1_000)
         placement_of = listener.node.partitions.get_placement
 

@@ -343,7 +343,7 @@ async def test_a_stopping_server_drops_a_batch_that_waits_for_too_long() -> None
 
 
 async def test_a_request_with_many_batches_yields_to_others() -> None:
-    async with served(KafkaSettings(turn_us=0, spare_us=0)) as listener:
+    async with served(KafkaSettings(turn_us=0)) as listener:
         client, count = await listener.connect(), 50
         request = produce_request()
         request.topic_data[0].partition_data[:] = [

@@ -66,7 +66,7 @@ def list_appended(folder, data, *, has_close_notify):
 
     async def run():
         async with (
-            served(KafkaSettings(spare_us=0), listeners=[secured]) as listener,
+            served(KafkaSettings(turn_us=0), listeners=[secured]) as listener,
             send_and_close(listener.address[1], authority.client_context(), data, has_close_notify=has_close_notify),
         ):
             metrics = listener.metrics
