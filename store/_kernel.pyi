@@ -73,6 +73,9 @@ def read_tail(
     /,
 ) -> memoryview | None: ...
 
+# Fill the empty `topics` with the partitions of `count` distinct, ordinary topics, and return their end, or None.
+def slice_topics(data: bytes, position: int, count: int, stride: int, topics: dict[bytes, bytes], /) -> int | None: ...
+
 # Decode a Produce request into the given message types, and return it with its end position. Return None if it is
 # invalid, or has tagged fields, null records or very many partitions.
 def decode_produce(

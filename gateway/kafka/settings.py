@@ -38,7 +38,7 @@ class KafkaSettings:
     """The number of connections that the kernel may queue before they are accepted."""
     inflight_requests_max: int = 64
     """The in-flight requests per connection at which reading stops. It exceeds all client defaults (5 to 10)."""
-    turn_us: int = 1_000
+    turn_us: int = 2_000
     """The least time after which a long request, or the pipelined requests of all connections, yield to other work."""
     slow_requests_max: int = 8_192
     """The limit on concurrent handler coroutines: one per connection, most of them waiting for a rebalance."""

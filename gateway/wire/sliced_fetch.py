@@ -11,6 +11,8 @@ from functools import lru_cache
 from struct import Struct
 from typing import Final, NamedTuple
 
+from store import kernel
+
 from .errors import MalformedError
 from .messages import fetch
 from .messages.fetch import FetchPartition, FetchRequest, FetchResponse, LeaderIdAndEpoch
@@ -106,6 +108,12 @@ class FetchCodec:
         element_count, at = self._read_length(data, self._request_head_bytes, INT32)
         topics: dict[bytes, bytes] = {}
         repeated: dict[bytes, list[bytes]] = {}
+        if (
+            has_ids
+            and kernel.compiled is not None
+            and (end := kernel.compiled.slice_topics(data, at, element_count, stride, topics))
+        ):
+            at, element_count = end, 0
         for _ in range(element_count):
             key_end = at + 16 if has_ids else sum(self._read_length(data, at, INT16))
             count, first = data[key_end] - 1, key_end + 1

@@ -7,9 +7,9 @@ from collections.abc import Callable
 COMMAND_BYTES = 2_048
 # A node cannot lead a shard until it has applied all committed entries. After this many commands, a checkpoint
 # therefore follows within `PAUSE_S`. The cost of a checkpoint, like that of a restart, grows with the number of
-# partitions. If there are more partitions than this, their number is the threshold, which keeps the cost per command
-# constant.
+# partitions. The threshold is therefore at least `COMMANDS_PER_PARTITION` for each, which bounds the cost per command.
 COMMANDS_MAX = 4_096
+COMMANDS_PER_PARTITION = 128
 # For the same reason, a large state allows one command for this many bytes that a checkpoint processes.
 COST_BYTES_PER_COMMAND = 512
 PAUSE_S = 1.0
@@ -44,7 +44,9 @@ class CheckpointSchedule:
             self._timer = asyncio.get_running_loop().call_later(PAUSE_S, self._schedule_save)
 
     def on_saved(self, partition_count: int, cost_bytes: int) -> None:
-        self._commands_max = max(COMMANDS_MAX, partition_count, cost_bytes // COST_BYTES_PER_COMMAND)
+        self._commands_max = max(
+            COMMANDS_MAX, COMMANDS_PER_PARTITION * partition_count, cost_bytes // COST_BYTES_PER_COMMAND
+        )
         self._is_due = False
         self._bytes = self._commands = 0
         self.stop()

@@ -26,6 +26,7 @@ PRODUCERS_MAX = 10_000
 # The approximate memory of one producer in one partition.
 PRODUCER_BYTES = 220
 SEQUENCES = 1 << 31
+_KEPT_BATCHES = slice(1 - RECENT_BATCHES_MAX, None)
 
 
 class RecentBatch(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -100,12 +101,13 @@ def _with_mark(state: ProducerState, idle_since_ms: int) -> ProducerState:
     return ProducerState(state.producer_id, state.epoch, state.written_count, state.batches, idle_since_ms)
 
 
-def _with_batch(state: ProducerState | None, batch: ProducerSequence, base_offset: int) -> ProducerState:
-    first, count = batch.first_sequence, batch.record_count
+def _with_batch(
+    state: ProducerState | None, producer_id: int, epoch: int, first: int, count: int, base_offset: int
+) -> ProducerState:
     batches = (RecentBatch(first, (first + count - 1) % SEQUENCES, base_offset),)
-    if state is not None and state.epoch == batch.epoch:
-        batches, count = state.batches[1 - RECENT_BATCHES_MAX :] + batches, state.written_count + count
-    return ProducerState(batch.producer_id, batch.epoch, count if count < SEQUENCES else SEQUENCES, batches)
+    if state is not None and state.epoch == epoch:
+        batches, count = state.batches[_KEPT_BATCHES] + batches, state.written_count + count
+    return ProducerState(producer_id, epoch, count if count < SEQUENCES else SEQUENCES, batches)
 
 
 def compute_last_sequence(batch: ProducerSequence) -> int:
@@ -115,59 +117,52 @@ def compute_last_sequence(batch: ProducerSequence) -> int:
 class ProducerTable:
     """The committed state of a partition's producers, ordered by last append, oldest first."""
 
-    __slots__ = ("_count_max", "_table")
+    __slots__ = ("_count_max", "states")
 
     def __init__(self, states: Sequence[ProducerState] = (), *, count_max: int = PRODUCERS_MAX) -> None:
         self._count_max = count_max
-        self._table = {state.producer_id: state for state in states}
+        self.states = {state.producer_id: state for state in states}
 
     def __len__(self) -> int:
-        return len(self._table)
+        return len(self.states)
 
     def get(self, producer_id: int) -> ProducerState | None:
-        return self._table.get(producer_id)
+        return self.states.get(producer_id)
 
     def add(self, batch: ProducerSequence, base_offset: int, pinned: Container[int] = ()) -> None:
         """Record a committed batch that the leader has validated. Producers in `pinned` are never evicted."""
-        before = self._table.pop(batch.producer_id, None)
-        self._table[batch.producer_id] = _with_batch(before, batch, base_offset)
+        before = self.states.pop(batch.producer_id, None)
+        self.states[batch.producer_id] = _with_batch(
+            before, batch.producer_id, batch.epoch, batch.first_sequence, batch.record_count, base_offset
+        )
         if before is None:
             self._evict_oldest(pinned)
 
-    def try_replace(self, before: ProducerState | None, after: ProducerState) -> bool:
-        """Record a committed batch by its result, unless the producer's state is no longer `before`."""
-        table, producer_id = self._table, after.producer_id
-        if before is None or table.get(producer_id) is not before:
-            return False
-        del table[producer_id]
-        table[producer_id] = after
-        return True
-
     def begin_epoch(self, producer_id: int, epoch: int, pinned: Container[int] = ()) -> None:
         """Set a producer's epoch after its transaction has ended. Producers in `pinned` are never evicted."""
-        state = _with_epoch(self._table.get(producer_id), producer_id, epoch)
-        self._table[producer_id] = _with_mark(state, 0) if state.idle_since_ms else state
+        state = _with_epoch(self.states.get(producer_id), producer_id, epoch)
+        self.states[producer_id] = _with_mark(state, 0) if state.idle_since_ms else state
         self._evict_oldest(pinned)
 
     def sweep(self, now_ms: int, before_ms: int, pinned: Container[int]) -> None:
         """Mark the unmarked producers, and forget those marked at or before `before_ms` unless they are `pinned`."""
         # A dictionary does not shrink when its keys are deleted.
-        self._table = {
+        self.states = {
             producer_id: state if state.idle_since_ms else _with_mark(state, now_ms)
-            for producer_id, state in self._table.items()
+            for producer_id, state in self.states.items()
             if not 0 < state.idle_since_ms <= before_ms or producer_id in pinned
         }
 
     def find_oldest_mark(self) -> int | None:
         """Return the lowest `idle_since_ms`, or None if the table is empty."""
-        return min((state.idle_since_ms for state in self._table.values()), default=None)
+        return min((state.idle_since_ms for state in self.states.values()), default=None)
 
     def _evict_oldest(self, pinned: Container[int]) -> None:
-        if len(self._table) > self._count_max:
-            del self._table[next(producer_id for producer_id in self._table if producer_id not in pinned)]
+        if len(self.states) > self._count_max:
+            del self.states[next(producer_id for producer_id in self.states if producer_id not in pinned)]
 
     def snapshot(self) -> tuple[ProducerState, ...]:
-        return tuple(self._table.values())
+        return tuple(self.states.values())
 
 
 class PendingProducers:
@@ -197,31 +192,47 @@ class PendingProducers:
         producer = states[-1] if states else self._committed.get(batch.producer_id)
         return None if producer is None else producer.find_duplicate(batch)
 
-    def admit(self, batch: ProducerSequence, base_offset: int) -> RecentBatch | None:
-        """Add a batch unless `find_duplicate` returns one or raises, which this method then does too."""
-        states = self._pending.get(batch.producer_id) or [self._committed.get(batch.producer_id)]
-        if (producer := states[-1]) is not None and (duplicate := producer.find_duplicate(batch)) is not None:
-            return duplicate
-        states.append(_with_batch(producer, batch, base_offset))
-        self._pending[batch.producer_id] = states
+    def admit(self, fields: tuple[int, ...], base_offset: int) -> RecentBatch | None:
+        """Add the batch with the `fields` of a `ProducerSequence`, unless `find_duplicate` returns one or raises."""
+        producer_id, epoch, first, count = fields
+        states = self._pending.get(producer_id) or [self._committed.states.get(producer_id)]
+        if (state := states[-1]) is not None:
+            is_next = state.epoch == epoch and state.batches and state.batches[-1].last_sequence + 1 == first
+            if not is_next and (duplicate := state.find_duplicate(ProducerSequence(*fields))) is not None:
+                return duplicate
+        states.append(_with_batch(state, producer_id, epoch, first, count, base_offset))
+        self._pending[producer_id] = states
         return None
 
     def add(self, batch: ProducerSequence, base_offset: int) -> None:
         states = self._pending.setdefault(batch.producer_id, [self._committed.get(batch.producer_id)])
-        states.append(_with_batch(states[-1], batch, base_offset))
+        states.append(
+            _with_batch(
+                states[-1], batch.producer_id, batch.epoch, batch.first_sequence, batch.record_count, base_offset
+            )
+        )
 
     def begin_epoch(self, producer_id: int, epoch: int) -> None:
         states = self._pending.setdefault(producer_id, [self._committed.get(producer_id)])
         states.append(_with_epoch(states[-1], producer_id, epoch))
 
-    def on_committed(self, producer_id: int) -> tuple[ProducerState | None, ProducerState] | None:
-        """Remove the producer's oldest pending change, if it has one, and return its states before and after."""
-        if (states := self._pending.get(producer_id)) is None:
-            return None
-        if len(states) == 2:
+    def on_committed(self, producer_id: int) -> None:
+        """Record that one pending change of the producer has been committed and is now in the committed table."""
+        if (states := self._pending.get(producer_id)) is not None:
+            del states[0]
+            if len(states) == 1:
+                del self._pending[producer_id]
+
+    def try_commit(self, producer_id: int) -> bool:
+        """Move the producer's oldest pending batch to the table, unless its state there is new or has changed since."""
+        table = self._committed.states
+        if (states := self._pending.get(producer_id)) is None or table.get(producer_id, ()) is not states[0]:
+            return False
+        del table[producer_id], states[0]
+        table[producer_id] = states[0]  # pyright: ignore[reportArgumentType] - only the first state can be None
+        if len(states) == 1:
             del self._pending[producer_id]
-        before, after = states.pop(0), states[0]
-        return after and (before, after)
+        return True
 
     def clear(self) -> None:
         """Discard all pending changes, which may never be committed once leadership has ended."""

@@ -1,7 +1,7 @@
 """Callbacks for the changes that a shard applies. A failing callback is logged and never stops the shard."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from raft.interfaces import RoleChange
@@ -11,7 +11,7 @@ from .commands.command import Command, CommandPosition
 from .shard_state import ShardState
 from .write_split import WriteSplit
 
-AppendObserver = Callable[[WriteSplit, Append, CommandPosition], None]
+AppendObserver = Callable[[Sequence[WriteSplit], Sequence[Append]], None]
 RoleObserver = Callable[[RoleChange], None]
 C = TypeVar("C", bound=Command)
 
@@ -54,10 +54,10 @@ class ShardObservers:
         self._restores.append(observer)
         return lambda: self._restores.remove(observer)
 
-    def notify_append(self, split: WriteSplit, append: Append, at: CommandPosition) -> None:
+    def notify_appends(self, splits: Sequence[WriteSplit], appends: Sequence[Append]) -> None:
         for observer in self._appends:
             try:
-                observer(split, append, at)
+                observer(splits, appends)
             except Exception:
                 self._logger.exception("%s: an append observer failed.", self._name)
 

@@ -66,6 +66,9 @@ from .shard import OnDone, Shard
 from .shard_state import Chain
 from .timestamp_search import find_latest_in_batch, pick_latest
 
+# The most that `read_tail` returns, because it copies the batches.
+TAIL_BYTES_MAX = 64 << 10
+
 # These depend on settings, the clock, the watermark or free resources, which can all change between a batch and its
 # retry. A retry of a stored batch must be acknowledged regardless, or its producer would report stored records as lost.
 CHANGING_REJECTIONS = (
@@ -340,6 +343,10 @@ class Partition:
     def read_tail(self, offset: int, leader_epoch: int, bytes_max: int) -> FetchResult | None:
         """Implement `ShortPaths`. Each condition stands for a rule of `check_epoch` or of `read`."""
         shard, chain = self._shard, self._chain
+        if (known := shard.tail_cache.tails.get(chain)) is not None:
+            known_offset, known_epoch, result = known
+            if known_offset == offset and known_epoch == leader_epoch and not chain.erasures:
+                return result if result.size_bytes <= bytes_max else None
         split, group = chain.splits[-1], shard.group
         end, log_start = split.committed_offset, split.log_start
         if (
@@ -354,8 +361,12 @@ class Partition:
             return FetchResult((), 0, end, end, log_start)
         if chain.erasures or offset < shard.history.compacted_end(split.topic_id, split.partition):
             return None
-        records = chain.index.read_tail(offset, bytes_max, group.read)
-        return None if records is None else FetchResult((records,), len(records), end, end, log_start)
+        records = chain.index.read_tail(offset, bytes_max if bytes_max < TAIL_BYTES_MAX else TAIL_BYTES_MAX, group.read)
+        if records is None:
+            return None
+        result = FetchResult((records,), len(records), end, end, log_start)
+        shard.tail_cache.add(chain, offset, leader_epoch, result)
+        return result
 
     async def _read_confirmed(self, offset: int, bytes_max: int, *, is_committed_only: bool) -> FetchResult:
         await self.confirm_leadership()

@@ -137,15 +137,19 @@ class PartitionLog:
         return self._shard.watch(self.chain, on_change)
 
     def try_locate_tail(self, offset: int) -> RecordPositions | None:
-        """Locate all records from the batch that contains `offset`, if they are few, stable and plain."""
+        """Locate stable records from the batch that contains `offset`, if all of them are few and plain."""
         chain, shard = self.chain, self._shard
-        if chain.transactions.has_records or offset < shard.history.compacted_end(*self._key):
+        end = chain.stable_end
+        if offset < shard.first_log_offset(chain) or chain.index.size_from(offset, end) > TAIL_BYTES_MAX:
             return None
         try:
-            tail = chain.index.read_tail(offset, TAIL_BYTES_MAX, shard.group.read)
+            is_stable = end == chain.index.end_offset
+            tail = chain.index.read_tail(offset, TAIL_BYTES_MAX, shard.group.read) if is_stable else None
+            return try_locate_plain(
+                tail or memoryview(b"".join(shard.read_batches(chain, offset, TAIL_BYTES_MAX, end)))
+            )
         except SegmentReleasedError:
             return None
-        return None if tail is None else try_locate_plain(tail)
 
     async def read_batches(
         self, offset: int, bytes_max: int, end_offset: int | None = None

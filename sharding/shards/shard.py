@@ -35,8 +35,9 @@ from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import accumulate, groupby
 from time import perf_counter_ns
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar, cast
 
 import anyio
 import anyio.to_thread
@@ -68,7 +69,7 @@ from ..errors import (
 )
 from ..runtime.histogram import LatencyHistogram
 from .checkpoint_schedule import CheckpointSchedule
-from .commands.append import Append
+from .commands.append import Append, execute_appends
 from .commands.clock import RecordArrivalTime
 from .commands.command import COMMAND_HEAD, Command, CommandPosition
 from .commands.table import COMMANDS, CommandTable, decode_body, encode
@@ -79,6 +80,7 @@ from .idempotent_producers import ProducerSequence
 from .observers import AppendObserver, C, RoleObserver, ShardObservers
 from .remote_packs import NoRemotePacks, RemotePacks
 from .shard_state import Chain, Section, ShardState
+from .tail_cache import TailCache
 from .write_split import NOTHING_SENT, WriteSplit
 
 # Smaller payloads are copied: into their log entry, because a view would keep the entire request frame alive, and into
@@ -200,8 +202,8 @@ class Shard:
         self._is_urgent = False
         # Whether the log accepted writes when a queued batch arrived in this loop iteration. Later ones join its entry.
         self._is_log_checked = False
-        # The batches of which the pacer has yet to learn, and how many of them found other commands uncommitted.
-        self._arrival_count = self._overlap_count = 0
+        # The batches of which the pacer has yet to learn, and how many of them found the shard idle.
+        self._arrival_count = self._lone_count = 0
         self._entries: deque[_ProposedEntry] = deque()
         self.commits = LatencyHistogram()
         self._unpersisted: deque[_ProposedEntry] = deque()
@@ -239,6 +241,7 @@ class Shard:
         self.is_unsearched = False
         # Whether an erasure may cover the offsets that new records would get (see `erasure.rollback_guard`).
         self.may_reuse_offsets = False
+        self.tail_cache = TailCache()
         self.history = PackHistory(resources.pack_cache)
         self.remote_packs = resources.remote_packs
         self.flush_buffers = resources.on_flush_due
@@ -418,13 +421,12 @@ class Shard:
             self.rejection_count += bool(self.disk_error)
             self.check_space(split.topic_id)
         base_offset = split.next_offset
-        if (producer_id := header.producer_id) >= 0:
+        if header.producer_id >= 0:
             # Check this before the sequence. After a batch that the log rejected, the next one would be out of order.
             # The producer would then start a new epoch, in which its earlier writes are no longer deduplicated.
             if not self._is_log_checked:
                 self._check_log_accepts()
-            sequenced = ProducerSequence(producer_id, header.producer_epoch, header.base_sequence, header.record_count)
-            if (duplicate := split.admission.admit(sequenced, base_offset)) is not None:
+            if (duplicate := split.admission.admit(header[-4:], base_offset)) is not None:
                 self._acknowledge_duplicate(split, duplicate.base_offset, on_done)
                 return
             self._is_log_checked = True
@@ -436,9 +438,9 @@ class Shard:
         )
         self.disk_allowance.remaining_bytes -= len(batch) * self.disk_allowance.record_cost
         head = append.encode_head()
+        if not (self._queued or self._entries):
+            self._lone_count += 1
         self._arrival_count += 1
-        if self._queued or self._entries:
-            self._overlap_count += 1
         self._enqueue(_PendingCommand(append, acks, on_done, (head, batch), len(head) + len(batch)))
 
     @contextmanager
@@ -609,8 +611,10 @@ class Shard:
         if self._arrival_count and self._pacer is not None:
             commands = (one.command for one in self._queued[-self._arrival_count :])
             partitions = ((one.topic_id, one.partition) for one in commands if isinstance(one, Append))
-            self._pacer.count_arrivals(self._end_round, partitions, self._arrival_count, self._overlap_count)
-        self._arrival_count = self._overlap_count = 0
+            self._pacer.count_arrivals(
+                self._end_round, partitions, self._arrival_count, self._arrival_count - self._lone_count
+            )
+        self._arrival_count = self._lone_count = 0
         self._is_flush_due = self._is_log_checked = False
         if self._queued and not self.group.is_writing and not self._try_hold():
             self._propose()
@@ -688,6 +692,7 @@ class Shard:
 
     def apply(self, term: Term, index: Index, body: Sequence[Buffer], log_position: LogPosition) -> None:
         assert index > self.applied, f"Entry {index} is applied again, after entry {self.applied}."
+        self.tail_cache.tails.clear()
         entries = self._entries
         if entries and entries[0].index == index:
             entry = entries.popleft()
@@ -705,13 +710,11 @@ class Shard:
             size, command_count = entry.size, len(entry.pending)
         else:
             joined = memoryview(body[0] if len(body) == 1 else b"".join(body))
-            command_count = 0
-            for command, position in decode_body(self._table, joined):
-                self._execute(
-                    command, CommandPosition(term, index, log_position.segment, log_position.position + position)
-                )
-                command_count += 1
-            size = len(joined)
+            decoded = [*decode_body(self._table, joined)]
+            positions = [log_position.position + position for _, position in decoded]
+            at = CommandPosition(term, index, log_position.segment, 0)
+            self._execute([command for command, _ in decoded], positions, at, None)
+            size, command_count = len(joined), len(decoded)
         self.applied = index
         self.applied_command_count += command_count
         self.applied_bytes += size
@@ -724,26 +727,41 @@ class Shard:
         self._checkpoints.on_applied(size, command_count)
 
     def _apply_own(self, entry: _ProposedEntry, log_position: LogPosition) -> None:
-        term, index, segment = entry.term, entry.index, log_position.segment
-        position = log_position.position + COMMAND_HEAD.size
-        results: list[object] = []
-        for pending in entry.pending:
-            results.append(self._execute(pending.command, CommandPosition(term, index, segment, position)))
-            position += pending.size
+        positions = [
+            *accumulate([one.size for one in entry.pending], initial=log_position.position + COMMAND_HEAD.size)
+        ]
+        at, results = CommandPosition(entry.term, entry.index, log_position.segment, 0), list[object]()
+        self._execute([one.command for one in entry.pending], positions, at, results)
         for pending, result in zip(entry.pending, results, strict=True):
             if pending.acks == -1:
                 self._complete(pending.on_done, result)
         if self._duplicate_waiters:
             self._complete_duplicates(entry, results)
 
-    def _execute(self, command: Command, at: CommandPosition) -> object:
-        result = command.execute(self.state, at)
-        if type(command) is Append:
-            split = self.state.chains[command.topic_id, command.partition].splits[-1]
-            self._observers.notify_append(split, command, at)
-        else:
-            self._observers.notify_command(command, result, at)
-        return result
+    def _execute(
+        self, commands: list[Command], positions: list[int], entry: CommandPosition, results: list[object] | None
+    ) -> None:
+        """Execute the commands of an entry, with consecutive appends together, and add their results if wanted."""
+        end = 0
+        for kind, same in groupby(commands, type):
+            group = [*same]
+            own_positions = positions[end : (end := end + len(group))]
+            if kind is Append:
+                appends = cast("list[Append]", group)
+                splits = execute_appends(self.state, appends, entry.segment, own_positions)
+                self._observers.notify_appends(splits, appends)
+                if results is not None:
+                    pairs = zip(appends, splits, strict=True)
+                    results += [
+                        AppendResult(one.base_offset, one.log_append_time_ms, to.log_start) for one, to in pairs
+                    ]
+                continue
+            for command, position in zip(group, own_positions, strict=True):
+                at = CommandPosition(entry.term, entry.entry_index, entry.segment, position)
+                result = command.execute(self.state, at)
+                self._observers.notify_command(command, result, at)
+                if results is not None:
+                    results.append(result)
 
     def on_persisted(self, term: Term, index: Index) -> None:
         waiting = self._unpersisted
@@ -753,6 +771,7 @@ class Shard:
         self._flush_soon()
 
     def on_role(self, change: RoleChange) -> None:
+        self.tail_cache.tails.clear()
         if self.is_leader:
             self.is_leader = False
             self._fail_all(NotLeaderError(change.leader))
@@ -811,7 +830,7 @@ class Shard:
                     self._complete(on_done, msgspec.structs.replace(result, is_duplicate=True))
 
     def observe_appends(self, observer: AppendObserver) -> Callable[[], None]:
-        """Call `observer(split, append, at)` for each applied append. Return a function that unregisters it."""
+        """Call `observer(splits, appends)` for consecutive applied appends. Return a function that unregisters it."""
         return self._observers.add_for_appends(observer)
 
     def observe_commands(

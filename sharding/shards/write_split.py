@@ -273,11 +273,10 @@ class WriteSplit:
                 self.greatest_ms = greatest_ms
             self.aborts = None
         self.record_count += header.record_count
-        if (producer_id := header.producer_id) >= 0:
-            # The leader has already computed the producer's next state.
-            change = self.admission.on_committed(producer_id)
-            if change is None or not self.producers.try_replace(change[0], change[1]):
-                self.producers.add(append.sequenced, base_offset, pinned)
+        # The leader has already computed the producer's next state.
+        if (producer_id := header.producer_id) >= 0 and not self.admission.try_commit(producer_id):
+            self.producers.add(append.sequenced, base_offset, pinned)
+            self.admission.on_committed(producer_id)
 
     def commit_marker(
         self, mark: MarkerBatch, greatest_ms: int, pinned: Container[int], *, is_empty_in_epoch: bool

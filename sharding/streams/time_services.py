@@ -11,7 +11,7 @@ of runs. Only the leader of partition 0 ticks, cuts and seals.
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -526,18 +526,15 @@ class TimeServices:
 
         previous_append_ms = 0
 
-        def on_append(split: WriteSplit, append: Append, _at: CommandPosition) -> None:
+        def on_appends(splits: Sequence[WriteSplit], appends: Sequence[Append]) -> None:
             nonlocal previous_append_ms
-            previous_append_ms = split.last_append_ms
-            if not shard.is_leader:
-                # The timekeeper may be on this follower, and detects idle partitions by the appends that it applies.
-                split.last_append_ms = self._node.now_ms()
-            else:
-                self.notifier.on_activity(split.topic_id, shard.shard_id)
-            self.timekeeper.on_append(split)
-            self.sealer.on_append(split)
-            if self.holds is not None:
-                self.holds.on_append(append)
+            now_ms = self._node.now_ms()
+            # The timekeeper may be on a follower, and detects idle partitions by the appends that it applies.
+            for split in () if shard.is_leader else splits:
+                previous_append_ms, split.last_append_ms = split.last_append_ms, now_ms
+            if shard.is_leader:
+                previous_append_ms = splits[-1].last_append_ms
+            self._on_appends(shard, dict.fromkeys(splits), appends)
 
         def on_delivered(command: Delivered, _result: object, _at: CommandPosition) -> None:
             """Undo the effect of the preceding append on idleness, because the channel's watermark speaks for it."""
@@ -562,7 +559,7 @@ class TimeServices:
                 self.mirror.follow(topic_id)
 
         self._unsubscribers += [
-            shard.observe_appends(on_append),
+            shard.observe_appends(on_appends),
             shard.observe_roles(partial(self._on_role, shard)),
             shard.observe_commands(Open, on_opened),
             shard.observe_commands(Delivered, on_delivered),
@@ -579,6 +576,16 @@ class TimeServices:
                 shard.observe_commands(ReportOutage, lambda report, _, at: holds.outages.on_report(shard, report, at)),
                 shard.observe_commands(ReportRejections, lambda one, _, at: holds.outages.on_report(shard, one, at)),
             ]
+
+    def _on_appends(self, shard: Shard, splits: Collection[WriteSplit], appends: Sequence[Append]) -> None:
+        for split in splits:
+            self.timekeeper.on_append(split)
+        for topic_id, split in {one.topic_id: one for one in splits}.items():
+            if shard.is_leader:
+                self.notifier.on_activity(topic_id, shard.shard_id)
+            self.sealer.on_append(split)
+        if self.holds is not None:
+            self.holds.on_appends(appends)
 
     def _on_role(self, shard: Shard, change: RoleChange) -> None:
         self.notifier.reset()

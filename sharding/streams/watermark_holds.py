@@ -7,7 +7,7 @@ Continuous outages would hold a topic forever, and only final events can leave m
 briefly after `EXTENSION_FACTOR` times `recovery.ms`, and when the memory budget requests it.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -66,6 +66,10 @@ class RecoveryHolds:
         self._states = {one.topic_id: self._states[one.topic_id] for one in topics if one.topic_id in self._states}
         for topic in topics:
             self.current(topic)
+
+    def on_appends(self, appends: Sequence[Append]) -> None:
+        for append in appends if self._states else ():
+            self.on_append(append)
 
     def on_append(self, append: Append) -> None:
         """Count an applied append, and extend the topic's hold if the append is backlog."""

@@ -17,6 +17,7 @@ PyObject *kernel_check_header(PyObject *module, PyObject *batch);
 PyObject *kernel_check_batch(PyObject *module, PyObject *const *args, Py_ssize_t count);
 PyObject *kernel_read_tail(PyObject *module, PyObject *const *args, Py_ssize_t count);
 PyObject *kernel_scan_plain(PyObject *module, PyObject *batches);
+PyObject *kernel_slice_topics(PyObject *module, PyObject *args);
 PyObject *kernel_bound_times(PyObject *module, PyObject *batch);
 PyObject *kernel_decode_produce(PyObject *module, PyObject *args);
 PyObject *kernel_encode_produce(PyObject *module, PyObject *args);

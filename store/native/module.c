@@ -24,6 +24,7 @@
  * `check_header`, `bound_times` and `check_batch` validate a small produced batch (store/records/batches.py).
  * `decode_produce` and `encode_produce` convert the messages of Kafka's Produce API (gateway/wire/compiled_produce.py).
  * `read_tail` joins the last batches of a partition (store/records/offset_index.py).
+ * `slice_topics` splits a Fetch request (gateway/wire/sliced_fetch.py).
  * `fill_masks` evaluates query conditions on blocks (store/runs/predicate_masks.py).
  * `StringTable` is the dictionary of a string column, whose strings `expand_strings`, `measure_texts` and
  * `hash_strings` read (store/model/dictionaries.py).
@@ -56,6 +57,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"check_header", kernel_check_header, METH_O, NULL},
     {"check_batch", (PyCFunction)(void (*)(void))kernel_check_batch, METH_FASTCALL, NULL},
     {"read_tail", (PyCFunction)(void (*)(void))kernel_read_tail, METH_FASTCALL, NULL},
+    {"slice_topics", kernel_slice_topics, METH_VARARGS, NULL},
     {"bound_times", kernel_bound_times, METH_O, NULL},
     {"decode_produce", kernel_decode_produce, METH_VARARGS, NULL},
     {"encode_produce", kernel_encode_produce, METH_VARARGS, NULL},

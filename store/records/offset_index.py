@@ -213,7 +213,12 @@ class OffsetIndex:
 
     def size_from(self, offset: int, end_offset: int) -> int:
         """Return the total size of the batches from the one containing `offset` to the last below `end_offset`."""
-        first, end = bisect_left(self._last_offsets, offset), bisect_left(self._last_offsets, end_offset)
+        last_offsets, end = self._last_offsets, len(self._bytes_before)
+        if end and last_offsets[end - 1] >= end_offset:
+            end = bisect_left(last_offsets, end_offset)
+        # Each batch has at least one offset, so the search for a recent one is short.
+        lowest = end - (end_offset - offset)
+        first = bisect_left(last_offsets, offset, lowest if lowest > 0 else 0, end)
         if first >= end or offset < self._first_offset:
             return 0
         return self._bytes_before[end - 1] + self._lengths[end - 1] - self._bytes_before[first]

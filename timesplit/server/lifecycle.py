@@ -63,8 +63,8 @@ POLLS_PER_LOG_LINE = 250
 # to a busy loop the log writer thread waited up to 50 ms for each step.
 GIL_SWITCH_INTERVAL_S = 50e-6
 # The first exceeds the objects of a round of commits, which the default would scan and promote just before they die.
-# The others keep full collections about as frequent, per object of garbage, as by default.
-GC_THRESHOLDS = 10_000, 2, 2
+# The others keep full collections from becoming rarer by the same factor.
+GC_THRESHOLDS = 20_000, 2, 2
 
 log = logging.getLogger("timesplit")
 

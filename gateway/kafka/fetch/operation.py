@@ -44,8 +44,6 @@ REMOTE_ONLY_WAIT_MS = 5_000
 """How much longer than its deadline a request waits for remote reads if it has no records at all."""
 JOINED_BYTES_MAX = 64 << 10
 """The records of a response are copied into one buffer up to this size."""
-TAIL_BYTES_MAX = 64 << 10
-"""The most that a partition's short path reads, because it copies the batches."""
 COPIED_BYTES_MAX = 1 << 20
 """Beyond this size, a response takes no further short path and is not joined."""
 SMALL_READ_BYTES = 8 << 10
@@ -106,6 +104,8 @@ class FetchOperation:
         self._topics: dict[CachedTopic, Topic | Exception] = {}
         self._skipped: dict[PartitionFetch, None] = {}
         self._served: set[PartitionFetch] = set()
+        self._served_tails: dict[CachedPartition, None] = {}
+        self._news: dict[CachedPartition, Sequence[Buffer]] = {}
         self._leaders: set[int] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._reading_count = 0
@@ -218,20 +218,51 @@ class FetchOperation:
     # Reading
 
     def _read_due(self) -> None:
-        resolved = self._get_resolved()
-        for cached in self._state.take_due(in_request_order=self._is_full):
+        resolved, due = self._get_resolved(), self._state.take_due(in_request_order=self._is_full)
+        if not self._entries and self._try_read_only_tails(due, resolved):
+            return
+        for cached in due:
             if (entry := self._entries.get(cached)) is not None:
                 entry.is_current = False
                 self._read(entry)
             elif cached.resolved is not resolved or not self._try_read_tail(cached):
                 self._read(self._add_entry(cached))
 
+    def _try_read_only_tails(self, due: Sequence[CachedPartition], resolved: ResolvedTopics) -> bool:
+        """Read and encode all due partitions without entries, if their tails complete the response or are all empty."""
+        results, total, room = list[FetchResult](), 0, min(self._bytes_max, COPIED_BYTES_MAX)
+        for cached in due:
+            if cached.resolved is not resolved or cached.short is None:
+                return False
+            result = cached.short.read_tail(cached.offset, cached.epoch, cached.bytes_max)
+            if result is None or (total := total + result.size_bytes) >= room:
+                return False
+            results.append(result)
+        if 0 < total < self._bytes_min or self._node.access.acl_change_count != self._acl_change_count:
+            return False
+        codec, news, served = self._codec, self._news, self._served_tails
+        details = codec.encode_details(() if self._is_committed_only else None)
+        encode_offsets, encode_length, no_tags = codec.encode_offsets, codec.encode_length, codec.no_tags
+        quiet_end = details + codec.no_records
+        for cached, result in zip(due, results, strict=True):
+            cached.quiet_offset = end = result.high_watermark
+            head = encode_offsets(cached.index, 0, end, end, result.log_start)
+            reported = head + quiet_end
+            if result.records:
+                news[cached] = head, details, encode_length(result.size_bytes), result.records[0], no_tags
+                served[cached] = None
+            elif reported != cached.reported:
+                news[cached] = (reported,)
+            cached.reported = reported
+        self._bytes_left -= total
+        return True
+
     def _try_read_tail(self, cached: CachedPartition) -> bool:
         """Do the work of `_add_entry` and `_read` on the partition's short path, or return False."""
         limit = cached.bytes_max if cached.bytes_max < self._bytes_left else self._bytes_left
         if (partition := cached.short) is None or limit <= 0 or self._bytes_max - self._bytes_left > COPIED_BYTES_MAX:
             return False
-        result = partition.read_tail(cached.offset, cached.epoch, limit if limit < TAIL_BYTES_MAX else TAIL_BYTES_MAX)
+        result = partition.read_tail(cached.offset, cached.epoch, limit)
         if result is None:
             return False
         size = result.size_bytes
@@ -437,7 +468,7 @@ class FetchOperation:
             self._drop_revoked()
         news = self._encode_news()
         topic_count, parts = state.encode_topics(self._codec, news, is_full=self._is_full)
-        joined_bytes_max = JOINED_BYTES_MAX + SMALL_READ_BYTES * len(self._served)
+        joined_bytes_max = JOINED_BYTES_MAX + SMALL_READ_BYTES * len(self._served or self._served_tails)
         if self._bytes_max - self._bytes_left <= min(joined_bytes_max, COPIED_BYTES_MAX):
             parts = [b"".join(parts)]
         self._prepare_next_request()
@@ -461,7 +492,7 @@ class FetchOperation:
 
     def _encode_news(self) -> dict[CachedPartition, Sequence[Buffer]]:
         """Encode the partitions that have records, an error, a redirect, or offsets that the client does not know."""
-        codec, news = self._codec, dict[CachedPartition, Sequence[Buffer]]()
+        codec, news = self._codec, self._news
         no_aborts = () if self._is_committed_only else None
         no_details = codec.encode_details(no_aborts)
         quiet_end = no_details + codec.no_records
@@ -502,8 +533,10 @@ class FetchOperation:
     def _prepare_next_request(self) -> None:
         """Record where each partition is quiet. Those with records move behind the others, so that none starves."""
         state = self._state
-        is_caught_up = self._bytes_max - self._bytes_left <= PACED_BYTES_MAX + SMALL_READ_BYTES * len(self._served)
-        unserved, served = dict[CachedPartition, None](), dict[CachedPartition, None]()
+        is_caught_up = self._bytes_max - self._bytes_left <= PACED_BYTES_MAX + SMALL_READ_BYTES * len(
+            self._served or self._served_tails
+        )
+        unserved, served = dict[CachedPartition, None](), self._served_tails
         for cached, entry in self._entries.items():
             result, cached.quiet_offset = entry.fetched, None
             if entry.error is not None or entry.topic is None or entry.topic.is_view:

@@ -5,6 +5,7 @@ known, and has no records. All other partitions are *due*: the next request read
 and a change of the ACLs or of the principal ends every authorization in it.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Final
@@ -252,16 +253,17 @@ class FetchState:
         self, codec: FetchCodec, news: Mapping[CachedPartition, Sequence[Buffer]], *, is_full: bool
     ) -> tuple[int, list[Buffer]]:
         """Return the count and the parts of a response's topics. A full response adds the partitions without news."""
-        changed: dict[CachedTopic, list[CachedPartition]] = {}
-        for one in news:
-            changed.setdefault(one.topic, []).append(one)
+        changed = defaultdict[CachedTopic, list[Sequence[Buffer]]](list)
+        for one, encoded in news.items():
+            changed[one.topic].append(encoded)
         parts: list[Buffer] = []
         for topic in self.topics.values() if is_full else changed:
-            if topic in changed:
-                listed = topic.partitions.values() if is_full else changed[topic]
+            if listed := changed.get(topic):
+                if is_full:
+                    listed = [news.get(one) or (one.reported,) for one in topic.partitions.values()]
                 parts += topic.key, codec.encode_length(len(listed))
-                for one in listed:
-                    parts += news.get(one) or (one.reported,)
+                for encoded in listed:
+                    parts += encoded
                 parts.append(codec.no_tags)
                 topic.encoded = b""
                 continue

@@ -9,6 +9,8 @@ the command's position in the log.
 """
 
 import struct
+from collections.abc import Sequence
+from operator import attrgetter
 from typing import TYPE_CHECKING, ClassVar, Self
 
 import msgspec
@@ -21,10 +23,12 @@ from .command import COMMAND_HEAD, Buffer, CommandPosition, UnknownCommandError
 
 if TYPE_CHECKING:
     from ..shard_state import ShardState
+    from ..write_split import WriteSplit
 
 APPEND_HEAD = struct.Struct(">16siqqiqq")
 _FULL_HEAD = struct.Struct(">BBI16siqqiqq")
 assert _FULL_HEAD.size == COMMAND_HEAD.size + APPEND_HEAD.size, "The combined header must not contain padding."
+_get_key = attrgetter("topic_id", "partition")
 
 
 class Append(msgspec.Struct, eq=False, gc=False):
@@ -88,9 +92,22 @@ class Append(msgspec.Struct, eq=False, gc=False):
         state.chains[self.topic_id, self.partition].newest.admit(self)
 
     def execute(self, state: "ShardState", at: CommandPosition) -> AppendResult:
-        chain = state.chains[self.topic_id, self.partition]
-        chain.commit(self, at.segment, at.position + APPEND_HEAD.size)
-        state.changed.add(chain)
-        if self.header.producer_id >= 0:
-            state.producer_marks[chain] = 0
-        return AppendResult(self.base_offset, self.log_append_time_ms, chain.splits[-1].log_start)
+        (split,) = execute_appends(state, [self], at.segment, [at.position])
+        return AppendResult(self.base_offset, self.log_append_time_ms, split.log_start)
+
+
+def execute_appends(
+    state: "ShardState", appends: Sequence[Append], segment: int, positions: Sequence[int]
+) -> "list[WriteSplit]":
+    """Execute consecutive appends, and return the split of each."""
+    chains, marks, skipped = (
+        [*map(state.chains.__getitem__, map(_get_key, appends))],
+        state.producer_marks,
+        APPEND_HEAD.size,
+    )
+    state.changed.update(chains)
+    for chain, append, position in zip(chains, appends, positions, strict=True):
+        chain.commit(append, segment, position + skipped)
+        if append.header.producer_id >= 0:
+            marks[chain] = 0
+    return [chain.splits[-1] for chain in chains]

@@ -6,7 +6,13 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from sharding.shards.checkpoint_schedule import COMMAND_BYTES, COMMANDS_MAX, COST_BYTES_PER_COMMAND, CheckpointSchedule
+from sharding.shards.checkpoint_schedule import (
+    COMMAND_BYTES,
+    COMMANDS_MAX,
+    COMMANDS_PER_PARTITION,
+    COST_BYTES_PER_COMMAND,
+    CheckpointSchedule,
+)
 
 pytestmark = pytest.mark.virtual_time
 
@@ -63,7 +69,11 @@ async def test_many_small_commands_trigger_a_checkpoint_after_a_second() -> None
 
 
 @pytest.mark.parametrize(
-    "size", [{"partition_count": 3 * COMMANDS_MAX}, {"cost_bytes": 3 * COMMANDS_MAX * COST_BYTES_PER_COMMAND}]
+    "size",
+    [
+        {"partition_count": 3 * COMMANDS_MAX // COMMANDS_PER_PARTITION},
+        {"cost_bytes": 3 * COMMANDS_MAX * COST_BYTES_PER_COMMAND},
+    ],
 )
 async def test_a_shard_with_costly_checkpoints_waits_for_more_commands(size) -> None:
     harness = ScheduleHarness(**size)

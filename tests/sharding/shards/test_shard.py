@@ -28,7 +28,6 @@ from sharding.errors import (
 from sharding.groups.coordinator_state import GroupSlots
 from sharding.shards import shard as shards
 from sharding.shards.commands.append import Append
-from sharding.shards.commands.command import CommandPosition
 from sharding.shards.commands.splits import Close, Drop, Open, RaiseLogStart
 from sharding.shards.commands.table import decode_body, encode
 from sharding.shards.shard import Shard, ShardResources, ShardSettings
@@ -546,17 +545,17 @@ async def test_a_failing_callback_stops_neither_the_log_nor_other_callbacks(capl
     harness.append()
     await harness.shard.submit(Close(TOPIC, 0, 0, 2, SplitTarget(1, 1)))
     assert harness.offsets() == [1]
-    assert len([one for one in caplog.records if one.exc_info]) == 5
+    assert len([one for one in caplog.records if one.exc_info]) == 4
 
 
 async def test_observers_see_applied_appends_and_commands_until_they_unsubscribe() -> None:
     harness = ShardHarness(MemoryDisk())
-    seen: list[tuple[int, int]] = []
+    seen: list[int] = []
     dropped: list[object] = []
 
-    def on_append(split: WriteSplit, append: Append, at: CommandPosition) -> None:
-        assert split.committed_offset == append.end_offset
-        seen.append((append.base_offset, at.entry_index))
+    def on_append(splits: list[WriteSplit], appends: list[Append]) -> None:
+        assert splits[-1].committed_offset == appends[-1].end_offset
+        seen.extend(one.base_offset for one in appends)
 
     unsubscribe = harness.shard.observe_appends(on_append)
     harness.shard.observe_commands(Drop, lambda _command, result, _at: dropped.append(result))
@@ -569,7 +568,7 @@ async def test_observers_see_applied_appends_and_commands_until_they_unsubscribe
     await harness.open()
     harness.append()
     await run_ready_callbacks()
-    assert [offset for offset, _ in seen] == [0]
+    assert seen == [0]
     assert dropped == [True, False]
 
 

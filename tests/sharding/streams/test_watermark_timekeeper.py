@@ -42,7 +42,7 @@ async def running(node: StreamNode, elapsed_clock: FakeClock | None = None) -> A
         holds=None,
     )
     keeper = Timekeeper(node, node.topics, progress, monotonic_ms=monotonic_ms, logger=logging.getLogger("test"))
-    node.shard.observe_appends(lambda split, append, at: keeper.on_append(split))
+    node.shard.observe_appends(lambda splits, _: [*map(keeper.on_append, splits)])
     keeper.on_leader()
     task = asyncio.ensure_future(keeper.run())
     try:

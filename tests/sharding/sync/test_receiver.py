@@ -85,8 +85,8 @@ async def test_deliveries_of_many_sources_share_an_entry_unless_they_have_a_back
 async def test_records_and_position_share_one_entry_even_if_they_fill_the_buffer(tmp_path):
     async with cloud_with_edge(tmp_path, max_message_bytes="4000000") as (cloud, edge):
         shard, entries = cloud.leader("in").partition("in").shard, {}
-        shard.observe_appends(lambda _split, _append, at: entries.setdefault(Append, at.entry_index))
-        shard.observe_commands(Delivered, lambda _command, _result, at: entries.setdefault(Delivered, at.entry_index))
+        shard.observe_appends(lambda *_: entries.setdefault(Append, shard.applied))
+        shard.observe_commands(Delivered, lambda *_: entries.setdefault(Delivered, shard.applied))
         await edge.send(os.urandom(2 << 20))
         assert entries[Append] == entries[Delivered]
 

@@ -1,4 +1,5 @@
-/* Joins the last batches of a partition. The Python twin is `OffsetIndex.read_tail` in `store/records/offset_index.py`. */
+/* The loops of a Fetch. The Python twins are `OffsetIndex.read_tail` in `store/records/offset_index.py`, and
+ * `FetchCodec._slice` in `gateway/wire/sliced_fetch.py`. */
 #include "kernel.h"
 
 enum { LAST_OFFSETS, SEGMENTS, POSITIONS, LENGTHS, COLUMNS };
@@ -50,4 +51,39 @@ PyObject *kernel_read_tail(PyObject *module, PyObject *const *args, Py_ssize_t c
     PyObject *tail = is_valid ? read_tail(columns, rows, offset, bytes_max, args[COLUMNS + 2]) : NULL;
     for (int i = 0; i < COLUMNS; i++) PyBuffer_Release(&columns[i]);
     return tail;
+}
+
+enum { UUID_BYTES = 16, ELEMENTS_MAX = 8192 };
+
+/* Add one topic with an id, a one-byte count and no tagged fields. Return its number of elements, or 0. */
+static int add_topic(Cursor *from, int stride, PyObject *topics) {
+    if (from->end - from->at <= UUID_BYTES) return 0;
+    const char *id = (const char *)from->at, *specs = id + UUID_BYTES + 1;
+    int count = from->at[UUID_BYTES] - 1, bytes = count * stride;
+    if (count < 0 || count >= 127 || from->end - from->at < UUID_BYTES + bytes + 2 || specs[bytes]) return 0;
+    for (int i = 1; i <= count; i++)
+        if (specs[i * stride - 1]) return 0;
+    from->at += UUID_BYTES + bytes + 2;
+    PyObject *key = PyBytes_FromStringAndSize(id, UUID_BYTES), *value = PyBytes_FromStringAndSize(specs, bytes);
+    bool is_added = key && value && !PyDict_SetItem(topics, key, value);
+    Py_XDECREF(value);
+    Py_XDECREF(key);
+    return is_added ? count + 1 : 0;
+}
+
+PyObject *kernel_slice_topics(PyObject *module, PyObject *args) {
+    const uint8_t *data;
+    Py_ssize_t size, position, count;
+    unsigned char stride;
+    PyObject *topics;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "y#nnbO!:slice_topics", &data, &size, &position, &count, &stride, &PyDict_Type, &topics))
+        return NULL;
+    Cursor from = {data + (position >= 0 && position < size ? position : size), data + size};
+    for (int i = 0, total = 0, added = 1; added && i < count && total < ELEMENTS_MAX; i++)
+        total += added = add_topic(&from, stride, topics);
+    if (PyErr_Occurred()) return NULL;
+    if (PyDict_Size(topics) == count) return PyLong_FromSsize_t(from.at - data);
+    PyDict_Clear(topics);
+    return Py_NewRef(Py_None);
 }
