@@ -21,6 +21,9 @@ class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):
     producer can. `message` states all of this in words. It and `cause` may quote a record. `partition` and `offset` are
     -1 if there is no example.
 
+    `affects_result` says that the result may be wrong or incomplete, which is an error in strict mode. Any other
+    warning is advice.
+
     `non_finite` is about `count` values in `total` rows of a JSON result instead. Its `topic` is empty, and its
     `partition` and `offset` are -1.
     """
@@ -36,6 +39,12 @@ class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):
     cause: str
     command: str | None = None
     message: str
+    affects_result: bool = True
+
+    def __post_init__(self) -> None:
+        # This also covers the warnings of nodes with data format 8, which neither send nor read the flag.
+        if self.problem == "sparse":
+            msgspec.structs.force_setattr(self, "affects_result", False)
 
 
 def select_warnings(warnings: Sequence[TopicWarning], columns: Iterable[str] | None) -> list[TopicWarning]:

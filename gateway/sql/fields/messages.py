@@ -8,6 +8,8 @@ from dataclasses import replace
 from difflib import get_close_matches
 from typing import Final
 
+import msgspec
+
 from sharding.topics.configs import reads_lines
 from store.errors import InvalidSchemaError
 from store.inspection.documents import show_value, to_printable
@@ -140,9 +142,9 @@ def warn_slow(decoder: RecordDecoder, fields: Mapping[str, Field]) -> TopicWarni
     cause = f"every query decodes {', '.join(fields)} from the records of topic {decoder.topic.name!r}"
     advice = "Attributes are faster, but these cannot be added. A schema has at most 256, so remove unused ones first."
     advice = advice if command is None else f"To store them as attributes, run: {command}"
-    return _make_warning(
-        decoder, "missing", [*fields], FaultCount(cause=cause), f"This is slow, because {cause}. {advice}", command
-    )
+    message = f"This is slow, because {cause}. {advice}"
+    warning = _make_warning(decoder, "missing", [*fields], FaultCount(cause=cause), message, command)
+    return msgspec.structs.replace(warning, affects_result=False)
 
 
 def iter_fault_warnings(
