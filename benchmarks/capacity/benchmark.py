@@ -6,8 +6,8 @@ Real clients saturate a small machine, so a C program replays their requests for
 - `lockstep`: server CPU per record at 8,000 records per virtual second. Every server receives the same requests.
 - `single`: requests of one record. It measures their rate with 64 connections, and their latency with one.
 - `java`, `librdkafka`: the highest rate with a p99 of at most 250 ms, to within 10%.
-- `dashboards`: the same for `java` on streams with ten SQL queries a second, of which 90% must run. It is compared with
-  Kafka's `java`.
+- `dashboards`: the same for `java` on streams with ten SQL queries a second, of which 90% must run. Kafka has plain
+  topics and no queries.
 - `fixed`: server CPU per record and latency at `--rates`, which suits three nodes on a small machine.
 - `hold`: one run of `dashboards` at `--rate` for `--minutes`, during which splits must be sealed and logs packed.
 
@@ -37,7 +37,6 @@ from benchmarks.systems.apache_kafka import ApacheKafka
 from .parts import PEAK, STREAM_PARTS, Parts
 
 DEFAULT_PARTS = ["lockstep", "single", "java", "librdkafka", "dashboards"]
-KAFKA_COUNTERPARTS = {"dashboards": "java"}
 
 OPTIONS = [
     option("--parts", nargs="+", choices=[*DEFAULT_PARTS, "fixed", "hold"], default=DEFAULT_PARTS),
@@ -101,9 +100,9 @@ class Comparison:
                 parts.warm_up(self._args.kafka_warmup)
 
             def run_part(part: str, number: int) -> None:
-                if part != "hold" and KAFKA_COUNTERPARTS.get(part) not in self._args.parts:
+                if part != "hold":
                     with self.problems.catch("aborted"), pin_to_cores(server):
-                        self._measure(server.name, parts, KAFKA_COUNTERPARTS.get(part, part), number)
+                        self._measure(server.name, parts, part, number)
 
             yield run_part
             for process in kafka.processes:
@@ -126,7 +125,6 @@ class Comparison:
             print(f"  {name}: {_format(value)}", flush=True)
 
     def _get_runs(self, part: str, name: str, server: str) -> list[float]:
-        part = KAFKA_COUNTERPARTS.get(part, part) if server == "kafka" else part
         return self._values.get((part, name), {}).get(server, [0])
 
     def print_medians(self) -> None:
