@@ -10,7 +10,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
 from itertools import islice
-from typing import Final, Generic, Self, TypeVar
+from typing import Final, Generic, Self, TypeVar, cast
 
 from .error_map import EXPECTED_ERRORS
 
@@ -72,7 +72,7 @@ class LoopBudget:
                     self._ends_us = now_us + turn_us
                     waiter()
                 elif not waiter.done():
-                    waiter.set_result(turn_us)
+                    cast("asyncio.Future[int]", waiter).set_result(turn_us)
                     granted_us += turn_us
                 if (now_us := self.now_us()) + granted_us >= ends_us:
                     break

@@ -55,7 +55,7 @@ class ShardObservers:
         return lambda: self._restores.remove(observer)
 
     def notify_appends(self, splits: Sequence[WriteSplit], appends: Sequence[Append]) -> None:
-        for observer in self._appends:
+        for observer in self._appends if appends else ():
             try:
                 observer(splits, appends)
             except Exception:

@@ -35,7 +35,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from itertools import accumulate, groupby
+from itertools import groupby
 from time import perf_counter_ns
 from typing import NamedTuple, Protocol, TypeVar, cast
 
@@ -713,7 +713,7 @@ class Shard:
             decoded = [*decode_body(self._table, joined)]
             positions = [log_position.position + position for _, position in decoded]
             at = CommandPosition(term, index, log_position.segment, 0)
-            self._execute([command for command, _ in decoded], positions, at, None)
+            self._observers.notify_appends(*self._execute([command for command, _ in decoded], positions, at, None))
             size, command_count = len(joined), len(decoded)
         self.applied = index
         self.applied_command_count += command_count
@@ -727,41 +727,50 @@ class Shard:
         self._checkpoints.on_applied(size, command_count)
 
     def _apply_own(self, entry: _ProposedEntry, log_position: LogPosition) -> None:
-        positions = [
-            *accumulate([one.size for one in entry.pending], initial=log_position.position + COMMAND_HEAD.size)
-        ]
-        at, results = CommandPosition(entry.term, entry.index, log_position.segment, 0), list[object]()
-        self._execute([one.command for one in entry.pending], positions, at, results)
+        commands: list[Command] = []
+        positions: list[int] = []
+        results: list[object] = []
+        position = log_position.position + COMMAND_HEAD.size
+        for one in entry.pending:
+            commands.append(one.command)
+            positions.append(position)
+            position += one.size
+        at = CommandPosition(entry.term, entry.index, log_position.segment, 0)
+        last_appends = self._execute(commands, positions, at, results)
         for pending, result in zip(entry.pending, results, strict=True):
             if pending.acks == -1:
                 self._complete(pending.on_done, result)
         if self._duplicate_waiters:
             self._complete_duplicates(entry, results)
+        self._observers.notify_appends(*last_appends)
 
     def _execute(
         self, commands: list[Command], positions: list[int], entry: CommandPosition, results: list[object] | None
-    ) -> None:
-        """Execute the commands of an entry, with consecutive appends together, and add their results if wanted."""
-        end = 0
+    ) -> tuple[Sequence[WriteSplit], Sequence[Append]]:
+        """Execute the commands of an entry, with consecutive appends together, and add their results if wanted.
+
+        Return the appends at its end and their splits. The caller reports those to the observers, after its responses.
+        """
+        end, splits, appends = 0, (), ()
         for kind, same in groupby(commands, type):
             group = [*same]
             own_positions = positions[end : (end := end + len(group))]
             if kind is Append:
                 appends = cast("list[Append]", group)
                 splits = execute_appends(self.state, appends, entry.segment, own_positions)
-                self._observers.notify_appends(splits, appends)
                 if results is not None:
-                    pairs = zip(appends, splits, strict=True)
-                    results += [
-                        AppendResult(one.base_offset, one.log_append_time_ms, to.log_start) for one, to in pairs
-                    ]
+                    for one, split in zip(appends, splits, strict=True):
+                        results.append(AppendResult(one.base_offset, one.log_append_time_ms, split.log_start))
                 continue
+            self._observers.notify_appends(splits, appends)
+            splits = appends = ()
             for command, position in zip(group, own_positions, strict=True):
                 at = CommandPosition(entry.term, entry.entry_index, entry.segment, position)
                 result = command.execute(self.state, at)
                 self._observers.notify_command(command, result, at)
                 if results is not None:
                     results.append(result)
+        return splits, appends
 
     def on_persisted(self, term: Term, index: Index) -> None:
         waiting = self._unpersisted
