@@ -12,7 +12,7 @@ a `value` and its `scale`. Times of day, durations and years are plain numbers. 
 import json
 from base64 import b64decode
 from collections.abc import Mapping, Sequence, Sized
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, cast
 
 import msgspec
@@ -22,13 +22,14 @@ from ..model.fields import AttributeType, TimeUnit
 from ..model.timestamps import parse_timestamp_ms
 from .lenient_json import strip_prefix, try_parse_object
 from .selection import DAY_NS, MS_NS, UNUSABLE, Instant, read_decimal
-from .stated_types import StatedType, make_decimal
+from .stated_types import NUMBERS, StatedType, make_decimal
 
 ENVELOPE_SCHEMA: Final = "schema"
 ENVELOPE_PAYLOAD: Final = "payload"
 DECIMAL: Final = "org.apache.kafka.connect.data.Decimal"
 VARIABLE_SCALE_DECIMAL: Final = "io.debezium.data.VariableScaleDecimal"
 ISO_DATE: Final = "io.debezium.time.IsoDate"
+DIMENSIONS_MAX: Final = 6
 CONNECT_TIMES: Final[Mapping[str, tuple[int, TimeUnit]]] = {
     "io.debezium.time.Date": (DAY_NS, TimeUnit.ms),
     "io.debezium.time.Timestamp": (MS_NS, TimeUnit.ms),
@@ -38,6 +39,10 @@ CONNECT_TIMES: Final[Mapping[str, tuple[int, TimeUnit]]] = {
     "org.apache.kafka.connect.data.Timestamp": (MS_NS, TimeUnit.ms),
 }
 """The nanoseconds per written unit, and the precision."""
+INFINITE_TIMES: Final = {"infinity": 1, "-infinity": -1, "9223372036825200000": 1, "-9223372036832400000": -1}
+"""The signs of the values that Debezium writes for PostgreSQL's infinite times. The numbers are those of pgjdbc."""
+INFINITE_DATES: Final = {"-622191234": 1, "-622191233": 1, "-2147472692": 1} | INFINITE_TIMES
+"""The days of `infinity` overflow int32: in a snapshot, where they depend on the time zone, and in the log."""
 
 # These are RFC 3339 text, which needs no conversion.
 _TEXT_TIMES: Final = ("io.debezium.time.ZonedTimestamp", "io.debezium.time.IsoTimestamp")
@@ -121,6 +126,25 @@ def convert_logical(written: object, stated: StatedType | None) -> object:
             return Instant(written * unit_ns, unit, written, is_connect_type=True)
         case _:
             return None
+
+
+def convert_decimals(written: object, stated: StatedType | None, depth: int = 0) -> object:
+    """Return a JSON value with exact numbers in place of its decimals, including those in lists and maps."""
+    if isinstance(content := convert_logical(written, stated), msgspec.Raw):
+        return content
+    convert = partial(convert_decimals, stated=stated and stated.element, depth=depth + 1)
+    if depth < DIMENSIONS_MAX and isinstance(written, list):
+        return [*map(convert, cast("list[object]", written))]
+    if depth < DIMENSIONS_MAX and isinstance(written, dict):
+        return {name: convert(one) for name, one in cast("dict[str, object]", written).items()}
+    return written
+
+
+def holds_decimals(stated: StatedType) -> bool:
+    """Return whether a type is a list or map of decimals that need `convert_decimals`."""
+    for _ in range(DIMENSIONS_MAX):
+        stated = stated.element or stated
+    return stated.is_logical and stated.kind in NUMBERS
 
 
 def parse_decimal(written: object, stated: StatedType | None) -> object:

@@ -13,7 +13,7 @@ import numpy as np
 from ..model.blocks import Column
 from ..model.field_paths import RecordPart
 from ..model.fields import AttributeType, Field
-from .connect_types import ENVELOPE_PAYLOAD, convert_logical, read_envelope_type
+from .connect_types import ENVELOPE_PAYLOAD, convert_decimals, convert_logical, read_envelope_type
 from .content_columns import ContentReader
 from .json_fields import FieldColumns
 from .lenient_json import parse_json
@@ -69,8 +69,9 @@ def _convert_texts(field: Field, texts: Column, envelopes: Sequence[StatedType |
     codes, dictionary = cast("list[int]", texts.values.tolist()), texts.dictionary or ()
     rows: Sequence[int] = range(len(codes)) if texts.is_null is None else np.flatnonzero(~texts.is_null).tolist()
     keys = [(codes[row], envelopes[row]) for row in rows]
+    convert = convert_decimals if field.kind is AttributeType.JSON else convert_logical
     contents = {
-        (code, envelope): convert_logical(parse_json(dictionary[code].encode()), types[envelope])
+        (code, envelope): convert(parse_json(dictionary[code].encode()), types[envelope])
         for code, envelope in set(keys)
     }
     return {row: content for row, key in zip(rows, keys, strict=True) if (content := contents[key]) is not None}

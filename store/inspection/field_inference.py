@@ -7,7 +7,7 @@ vary like those of a map.
 
 import re
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final, NamedTuple, cast
@@ -41,7 +41,24 @@ _WEAK_TIME_WORDS: Final = frozenset({
     "start", "started", "until", "when",
 })  # fmt: skip
 _ABBREVIATION_LETTERS_MAX: Final = 2
+_TIME_ABBREVIATIONS: Final = frozenset(("t", "e", "dt", "et", "tm"))
 _IDENTIFIER_WORDS: Final = frozenset(("id", "code", "zip", "phone", "version", "serial", "sku", "key", "lsn", "imei"))
+# These patterns are matched against the words of a name, with spaces between them.
+_INSTANT: Final = re.compile(
+    r"\b(ts|timestamp|stamp|datetime|epoch|unix|(?<!to )date|(at|on|until|since)( [mun]?s| utc)?$"
+    r"|(start|end|sent|received|created?|updated?) time|(last|next) (\w+ )*(time|sent|received|seen|updated))\b"
+)
+_SIZE: Final = re.compile(r"\b(bytes?|octets|bits|packets|pkts|size|counters?|[kmgt]i?b)\b")
+_QUANTITY: Final = re.compile(
+    rf"{_SIZE.pattern}|^([rt]x|n|sz|in|io|up)$|\b(count|cnt|num|total|sum|avg|mean|amount|length|duration|elapsed"
+    r"|latency|uptime|lag|delay|\w{3,}[^su\W]s (sent|received|seen)"
+    r"|(rows|records|tuples|threads|objects|connections) (created|updated|modified|started)"
+    r"|(response|cpu|gc|io|up|idle|busy|wait|trip) time|time (spent|taken|to|since|in(?! [mns])))\b"
+)
+_INSTANT_OR_DURATION: Final = re.compile(
+    r"\b(request|processing|exec|execution|run|query|load|read|write|connect|render|queue|service|user|system) time\b"
+)
+_RECENT_SECONDS_MAX: Final = 2 * 365 * 86_400
 _FRACTION: Final = re.compile(r"[.,]([0-9]+)")
 _POINT_TIME: Final = FieldPath(("time",))
 
@@ -69,11 +86,14 @@ class _Node:
     stated: StatedType | None = None
     last_stated: StatedType | None = None
     is_collapsed: bool = False
+    is_wanted: bool = True
 
 
-def find_fields(sample: Sample, rows: Iterable[int] | None = None) -> list[FoundField]:
-    """Return each field of the values of a sample, or of some of its rows, with its `Field` and its values."""
-    survey, has_points = FieldSurvey(), False
+def find_fields(
+    sample: Sample, rows: Iterable[int] | None = None, is_wanted: Callable[[Step], bool] | None = None
+) -> list[FoundField]:
+    """Return each field of the values of a sample, or of some of its rows, whose steps are all wanted."""
+    survey, has_points = FieldSurvey(is_wanted=is_wanted), False
     for row in range(len(sample)) if rows is None else rows:
         if is_document(document := sample.read(row)):
             is_point = sample.reads_lines and sample.is_point(row)
@@ -93,7 +113,8 @@ class FieldSurvey:
     value then fits its field, and numbers and text are read as they are written, like the columns of a file.
     """
 
-    def __init__(self, *, is_file: bool = False) -> None:
+    def __init__(self, *, is_file: bool = False, is_wanted: Callable[[Step], bool] | None = None) -> None:
+        self._is_wanted = is_wanted
         self._is_file = is_file
         self._root = _Node()
         self._path_count = 0
@@ -119,13 +140,15 @@ class FieldSurvey:
         for step, written in islice(members.items(), MEMBERS_MAX):
             if written is None or (child := node.children.get(step) or self._add_child(node, step)) is None:
                 continue
+            node.member_count += 1
+            child.count += 1
+            if not child.is_wanted:
+                continue
             value, child_type = written, stated and stated.find_child(step)
             if child_type is not None:
                 _add_type(child, child_type)
                 if child_type.is_logical and child_type.kind in NUMBERS:
                     value = parse_decimal(written, child_type)
-            node.member_count += 1
-            child.count += 1
             if not self._is_file:
                 child.values.append(value)
             elif (value_class := _classify(value)) not in child.value_classes:
@@ -142,7 +165,7 @@ class FieldSurvey:
         if node.is_collapsed or self._path_count >= PATHS_MAX:
             return None
         self._path_count += 1
-        child = node.children[step] = _Node()
+        child = node.children[step] = _Node(is_wanted=self._is_wanted is None or self._is_wanted(step))
         return child
 
     def _add_unset_members(self, node: _Node, ancestors: tuple[StatedType | None, ...]) -> None:
@@ -162,10 +185,12 @@ class FieldSurvey:
 
     def _iter_fields(self, steps: tuple[Step, ...], node: _Node) -> Iterator[FoundField]:
         for step, child in node.children.items():
+            if not child.is_wanted:
+                continue
             path, is_entered = FieldPath((*steps, step)), bool(child.children) and not self._is_map(child)
             if not is_entered or not all(isinstance(one, dict) for one in child.values):
                 if child.stated is not None:
-                    yield FoundField(_apply_type(path, child.values, child.stated), child.values, child.stated)
+                    yield FoundField(apply_type(path, child.values, child.stated), child.values, child.stated)
                 else:
                     yield FoundField((fit_field if self._is_file else guess_field)(path, child.values), child.values)
             if is_entered:
@@ -193,29 +218,41 @@ def fit_numbers(path: FieldPath, values: Sequence[object]) -> Field | None:
     return Field(AttributeType.LONG if is_long else AttributeType.DOUBLE, path, is_lenient=has_quoted)
 
 
-def guess_field(path: FieldPath, values: Sequence[object]) -> Field:
-    """Return the field that most values and the name suggest, such as a timestamp for numbers that look like one."""
+def guess_field(path: FieldPath, values: Sequence[object], *, is_query: bool = False) -> Field:
+    """Return the field that most values and the name suggest, such as a timestamp for numbers that look like one.
+
+    Existing queries depend on a name of two letters counting as a hint of a time, which `is_query` allows.
+    """
     kinds = Counter(infer_field(path, one).kind for one in values)
     if AttributeType.JSON in kinds or kinds.keys() == {AttributeType.BOOLEAN}:
         return fit_field(path, values)
     if kinds[AttributeType.TIMESTAMP] >= AGREEMENT_MIN * len(values):
-        return Field(AttributeType.TIMESTAMP, path, _find_text_precision(values))
-    is_identifier = not _IDENTIFIER_WORDS.isdisjoint(_list_words(path)[-1:])
+        return Field(AttributeType.TIMESTAMP, path, find_number_unit(values) or _find_text_precision(values))
+    is_identifier = has_identifier_name(path)
     candidates = [one for one in values if not (is_identifier and isinstance(one, str))]
     numbers = _list_numbers(candidates)
     is_text = len(numbers) < AGREEMENT_MIN * len(values) or _has_significant_zeros(candidates)
     if is_text or (found := fit_numbers(path, candidates)) is None:
         return Field(AttributeType.STRING, path, is_lenient=not all(isinstance(one, str) for one in values))
-    if not is_identifier and (unit := _find_epoch_unit(numbers, path)):
+    if not is_identifier and (unit := _find_epoch_unit(numbers, path, is_query=is_query)):
         return replace(found, kind=AttributeType.TIMESTAMP, unit=unit)
     return found
+
+
+def find_number_unit(values: Sequence[object]) -> TimeUnit | None:
+    """Return the unit that most numbers among these values would have as times."""
+    return None if (found := infer_time_format(_list_numbers(values))) is None else TimeUnit(found.value)
+
+
+def has_identifier_name(path: FieldPath) -> bool:
+    return not _IDENTIFIER_WORDS.isdisjoint(_list_words(path)[-1:])
 
 
 def has_time_name(path: FieldPath) -> bool:
     return not _TIME_WORDS.isdisjoint(_list_words(path))
 
 
-def _apply_type(path: FieldPath, values: Sequence[object], stated: StatedType) -> Field:
+def apply_type(path: FieldPath, values: Sequence[object], stated: StatedType) -> Field:
     """Return the field for a stated type, widened for values that a producer wrote without that schema."""
     if stated.kind is AttributeType.TIMESTAMP:
         unit = find_finest_unit([stated.unit, _find_text_precision(values)])
@@ -288,12 +325,21 @@ def _has_significant_zeros(values: Sequence[object]) -> bool:
     return len({*numbers}) < len(numbers)
 
 
-def _find_epoch_unit(numbers: Sequence[float], path: FieldPath) -> TimeUnit | None:
+def _find_epoch_unit(numbers: Sequence[float], path: FieldPath, *, is_query: bool) -> TimeUnit | None:
     """Return the unit of numbers that are times. The size alone proves nothing, since amounts and bytes have it too."""
-    if (found := infer_time_format(numbers)) is None:
+    if (unit := find_number_unit(numbers)) is None:
         return None
-    unit, words = TimeUnit(found.value), _list_words(path)
-    if has_time_name(path):
+    name = " ".join(words := _list_words(path))
+    is_likely = all(int(one // unit.per_second) in LIKELY_SECONDS for one in numbers)
+    if not _INSTANT.search(name):
+        if _QUANTITY.search(name):
+            return None
+        # A few seconds in nanoseconds have as many digits as a time in seconds, but vary far more.
+        if unit is TimeUnit.s and _INSTANT_OR_DURATION.search(name):
+            times = [*filter(None, numbers)]
+            return unit if max(times) - min(times) < _RECENT_SECONDS_MAX and int(max(times)) in LIKELY_SECONDS else None
+    if has_time_name(path) or (is_likely and name in _TIME_ABBREVIATIONS):
         return unit
-    may_be_time = len("".join(words)) <= _ABBREVIATION_LETTERS_MAX or not _WEAK_TIME_WORDS.isdisjoint(words)
-    return unit if may_be_time and all(int(one // unit.per_second) in LIKELY_SECONDS for one in numbers) else None
+    has_hint = (is_query and len("".join(words)) <= _ABBREVIATION_LETTERS_MAX) or not _WEAK_TIME_WORDS.isdisjoint(words)
+    is_size = len(words) <= 1 and any(_SIZE.fullmatch(str(one).lower()) for one in path.steps[-2:-1])
+    return unit if has_hint and is_likely and not is_size else None

@@ -7,11 +7,9 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import numpy as np
@@ -33,11 +31,15 @@ from store.inspection.located_records import SampledRecord
 from store.inspection.samples import Sample
 from store.limits.nonblocking import before_long_work
 from store.model.events import Record
+from store.model.field_paths import FieldPath, Step
 from store.model.fields import AttributeType, Field
 from store.model.schema import Schema
 from store.query.column_arrays import to_arrow_array
 from store.query.remote_source import read_event_keys
 from store.runs.run_records import RunRecords
+
+from .fidelity import DIFFERENT, Fidelity, Loss, to_text
+from .uses import Use
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -49,8 +51,6 @@ DENIED_SCHEMAS_MAX: Final = 100
 EXAMINED_RECORDS_MAX: Final = 50
 WRITERS_MAX: Final = 200
 _NUMBERS: Final = (AttributeType.LONG, AttributeType.DOUBLE)
-_EXACT_MAX: Final = 2**53
-_INTEGER: Final = re.compile(r"-?[0-9]+")
 _NON_FINITE: Final = frozenset(('"NaN"', '"Infinity"', '"-Infinity"'))
 
 Fault = Literal["unreadable", "multiline", "mistyped"]
@@ -78,7 +78,7 @@ class Misfit(NamedTuple):
     record: SampledRecord
     value: object
     wider: Field | None
-    is_rounded: bool = False
+    cause: str = DIFFERENT
 
 
 class RecordDecoder:
@@ -92,6 +92,7 @@ class RecordDecoder:
         self.topic: Final = topic
         self.reads_lines = reads_lines(topic.configs)
         self.faults: Final[FaultCounts] = {}
+        self.fidelities: Final = defaultdict[FieldPath, Fidelity](Fidelity)
         self._reads_header_ids = reads_header_ids(topic.configs, default=topic.reads_header_ids)
         self._schemas = schemas
         self._loop = asyncio.get_running_loop()
@@ -117,17 +118,44 @@ class RecordDecoder:
                 self.reads_lines, decoded = True, as_lines
         return decoded
 
+    def read(self, batch: pa.RecordBatch, fields: Mapping[str, Field]) -> tuple[DecodedAttributes, list[Misfit]]:
+        """Decode fields without changing a value, and return an example for each one that needs another type.
+
+        The numbers of line protocol are counters, and may be rounded. Raises: SchemaUnavailableError.
+        """
+        probes = {
+            name: {f"\0{at} {name}": probe for at, probe in enumerate(self.fidelities[one.path].list_probes(one))}
+            for name, one in fields.items()
+            if not (self.reads_lines and one.kind in _NUMBERS)
+        }
+        decoded = self.decode(batch, {**fields, **{key: one for own in probes.values() for key, one in own.items()}})
+        masks, misfits = {name: one for name, one in decoded.is_mistyped.items() if name in fields}, list[Misfit]()
+        for name, keys in probes.items():
+            field, columns = fields[name], [*map(decoded.columns.pop, keys)]
+            if isinstance(found := self.fidelities[field.path].restore(field, decoded.columns[name], columns), Loss):
+                text = to_arrow_array(columns[0])[found.row].as_py()
+                misfits.append(
+                    Misfit(name, next(self.iter_records(batch, [found.row])), text, found.wider, found.cause)
+                )
+                continue
+            decoded.columns[name] = found
+            if name in masks:
+                masks[name] = masks[name] & (False if found.is_null is None else found.is_null)
+        decoded = decoded._replace(is_mistyped=masks)
+        return decoded, [*{one.name: one for one in (*misfits, *self._iter_misfits(batch, fields, decoded))}.values()]
+
     def make_sample(self, records: Sequence[SampledRecord]) -> Sample:
         """Return a sample of records that `decode` has seen, so that their format and their schemas are known."""
         return Sample(records, self._schemas.registered, self._schemas.explain_missing, reads_lines=self.reads_lines)
 
-    def find_fields(self, sample: Sample) -> list[FoundField]:
+    def find_fields(self, sample: Sample, is_wanted: Callable[[Step], bool] | None = None) -> list[FoundField]:
         """Infer the fields of a sample, after loading its JSON Schemas, which `decode` does not need.
 
         Raises: SchemaUnavailableError.
         """
-        found = find_fields(sample)
-        return find_fields(sample) if self._load_schemas(sample.missing_schemas - self._requested) else found
+        found = find_fields(sample, None, is_wanted)
+        has_arrived = self._load_schemas(sample.missing_schemas - self._requested)
+        return find_fields(sample, None, is_wanted) if has_arrived else found
 
     def iter_records(self, batch: pa.RecordBatch, rows: Iterable[int]) -> Iterator[SampledRecord]:
         for row in rows:
@@ -135,7 +163,7 @@ class RecordDecoder:
             headers = [(h["key"], h["value"]) for h in one["_headers"] or ()] if self._reads_header_ids else []
             yield SampledRecord(one["_partition"], Record(one["_offset"], one["_ts"], None, one["_value"], headers))
 
-    def iter_misfits(
+    def _iter_misfits(
         self, batch: pa.RecordBatch, fields: Mapping[str, Field], decoded: DecodedAttributes
     ) -> Iterator[Misfit]:
         """Yield an example for each field that needs another type.
@@ -145,7 +173,6 @@ class RecordDecoder:
         """
         import pyarrow as pa
 
-        yield from self._iter_rounded(batch, fields, decoded)
         for name, is_mistyped in decoded.is_mistyped.items():
             field, misfits = fields[name], batch.filter(from_numpy(is_mistyped))
             if len(misfits) and field.kind in _NUMBERS:
@@ -159,25 +186,10 @@ class RecordDecoder:
                 if self._count_misfits(misfits, wider) == len(misfits):
                     continue
             else:
-                types = _list_wider(field, is_point=is_point)
+                is_computed = Use.ARITHMETIC in self.fidelities[field.path].use
+                types = _list_wider(field, is_point=is_point, is_computed=is_computed)
                 wider = next((one for one in types if not self._count_misfits(misfits, one)), None)
             yield Misfit(name, sample.records[0], value, wider)
-
-    def _iter_rounded(
-        self, batch: pa.RecordBatch, fields: Mapping[str, Field], decoded: DecodedAttributes
-    ) -> Iterator[Misfit]:
-        """Yield an integer for each double that rounds one. Those of line protocol are counters, and may be rounded."""
-        for name, field in () if self.reads_lines else fields.items():
-            if field.kind is not AttributeType.DOUBLE or field.is_logical:
-                continue
-            numbers = decoded.columns[name].values.view(np.float64)
-            if not len(rows := np.flatnonzero(np.abs(numbers) >= _EXACT_MAX)):
-                continue
-            for row, text in zip(rows.tolist(), self._read_json(batch.take(rows), field), strict=True):
-                if _is_rounded(text):
-                    wider = replace(field, kind=AttributeType.STRING, is_lenient=True)
-                    yield Misfit(name, next(self.iter_records(batch, [row])), json.loads(text), wider, is_rounded=True)
-                    break
 
     def _read_json(self, batch: pa.RecordBatch, field: Field) -> list[Any]:
         return to_arrow_array(self.decode(batch, {"field": _to_json(field)}).columns["field"]).to_pylist()
@@ -261,24 +273,18 @@ def add_attributes(schema: Schema | None, fields: Mapping[str, Field]) -> Schema
     return replace(schema, attributes={**schema.attributes, **types}, fields={**schema.fields, **fields})
 
 
-def _is_rounded(text: str | None) -> bool:
-    """Return whether JSON text is an integer that is neither a double nor the shortest digits of one."""
-    if text is None or _INTEGER.fullmatch(digits := text.strip('"')) is None:
-        return False
-    return Decimal(digits) not in {Decimal(number := float(digits)), Decimal(repr(number))}
-
-
 def _to_json(field: Field) -> Field:
     return Field(AttributeType.JSON, field.path, binding=field.binding)
 
 
-def _list_wider(field: Field, *, is_point: bool) -> list[Field]:
+def _list_wider(field: Field, *, is_point: bool, is_computed: bool) -> list[Field]:
     """Return the fields to try in place of one that a value does not fit, narrowest first."""
     if field.kind is AttributeType.JSON:
         return []
     numbers = [Field(kind, field.path) for kind in _NUMBERS] if is_point and field.kind is AttributeType.STRING else []
+    if is_computed and field.kind is AttributeType.STRING and not field.is_lenient:
+        numbers += [replace(field, kind=kind, is_lenient=True) for kind in _NUMBERS]
     same = [field, replace(field, unit=field.cell_unit)] if field.kind is AttributeType.TIMESTAMP else [field]
     same += [replace(field, kind=AttributeType.DOUBLE)] if field.kind is AttributeType.LONG else []
     same += [replace(one, is_lenient=True) for one in same]
-    text = replace(field, kind=AttributeType.STRING, unit=None, is_lenient=True)
-    return [one for one in dict.fromkeys([*numbers, *same, text, _to_json(field)]) if one != field]
+    return [one for one in dict.fromkeys([*numbers, *same, to_text(field), _to_json(field)]) if one != field]

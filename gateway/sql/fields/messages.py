@@ -5,12 +5,14 @@ Warnings use only the problems that released clients can decode.
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
+from decimal import Decimal
 from difflib import get_close_matches
 from typing import Final
 
 import msgspec
 
 from sharding.topics.configs import reads_lines
+from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.errors import InvalidSchemaError
 from store.inspection.documents import show_value, to_printable
 from store.inspection.fix_commands import LINE_FORMAT_OPTIONS, declare, is_assignable, topics_command
@@ -22,10 +24,13 @@ from store.model.schema import alter_schema
 from ..column_hints import TIME_HINT, TIME_NAMES
 from ..quoting import quote_name
 from .decoder import FaultCount, Misfit, RecordDecoder
+from .fidelity import ROUNDED, UNKNOWN_UNIT, to_text
 from .search import FieldSearch, join_path
+from .uses import Use
 
 SIMILAR_MAX: Final = 5
 LISTED_MAX: Final = 20
+DECIMAL_DIGITS_MAX: Final = 38
 _CASTS: Final = {
     AttributeType.BOOLEAN: ("booleans", "BOOLEAN"),
     AttributeType.DOUBLE: ("numbers", "DOUBLE"),
@@ -36,7 +41,11 @@ _CASTS: Final = {
 
 def make_command(decoder: RecordDecoder, fields: Mapping[str, Field]) -> str | None:
     """Return the command that declares these fields, or None if the topic's schema cannot have them."""
-    topic, declarations = decoder.topic, {name: declare(name, one) for name, one in fields.items()}
+    topic, declarations = decoder.topic, dict[str, str]()
+    for name, one in fields.items():
+        # An attribute has one unit for its numbers and for its precision.
+        unit = decoder.fidelities[one.path].number_unit if one.kind is AttributeType.TIMESTAMP else None
+        declarations[name] = declare(name, replace(one, unit=unit or one.unit))
     try:
         alter_schema(topic.schema, declarations, should_expand_names=True)
     except InvalidSchemaError:
@@ -89,7 +98,10 @@ def describe_misfit(decoder: RecordDecoder, field: Field, misfit: Misfit) -> str
         f"The field {name} of topic {decoder.topic.name!r} is read as {field.column_type}, but its value at offset"
     )
     message += f" {record.offset} of partition {partition} is "
-    if misfit.wider is None:
+    if misfit.cause == UNKNOWN_UNIT:
+        message += f"{misfit.value}, and {misfit.cause}."
+        advice, field = "Declare the field with a unit, or as text that you convert yourself", to_text(field)
+    elif misfit.wider is None:
         message += "too large, not valid UTF-8 or of no supported type."
         advice = "Select only its members, or declare the field to accept a null there"
     else:
@@ -99,16 +111,38 @@ def describe_misfit(decoder: RecordDecoder, field: Field, misfit: Misfit) -> str
     return f"{message} {advice}{'.' if command is None else f': {command}'}"
 
 
-def warn_mixed(search: FieldSearch, name: str) -> TopicWarning:
-    (column, field), mixed = search.found[name], search.mixed[name]
-    kind = "JSON text" if field.kind is AttributeType.JSON else "text"
-    cause = to_printable(mixed.cause)
-    message = f"The field {column} of topic {search.decoder.topic.name!r} is read as {kind}, because {cause}."
-    for held, (values, sql_type) in _CASTS.items():
-        if held in mixed.kinds:
-            message += f" To compute with its {values}, write TRY_CAST({quote_name(column)} AS {sql_type})."
-            break
-    return _make_warning(search.decoder, "mistyped", [column], FaultCount(cause=cause), message)
+def warn_type(search: FieldSearch, name: str) -> TopicWarning | None:
+    """Warn of a field that is text for lack of another type, or that is rounded. A cast makes that mere advice."""
+    (column, field), mixed = search.found[name], search.mixed.get(name)
+    fidelity, message = (
+        search.decoder.fidelities[field.path],
+        f"The field {column} of topic {search.decoder.topic.name!r}",
+    )
+    if mixed is not None:
+        kind, cause = "JSON text" if field.kind is AttributeType.JSON else "text", to_printable(mixed.cause)
+        message += f" is read as {kind}, because {cause}."
+    elif fidelity.rounded is not None and field.kind is AttributeType.DOUBLE:
+        cause = f"a double rounds its long numbers, such as {show_value(fidelity.rounded)}"
+        message += f" is not exact in arithmetic, because {cause}."
+    else:
+        return None
+    if mixed is None or cause.startswith(ROUNDED):
+        message += f" To compute with all digits, write CAST({quote_name(column)} AS {choose_cast(fidelity.rounded)})."
+    elif cast := next((one for held, one in _CASTS.items() if held in mixed.kinds), None):
+        message += f" To compute with its {cast[0]}, write TRY_CAST({quote_name(column)} AS {cast[1]})."
+    else:
+        message += f" To accept that, write CAST({quote_name(column)} AS VARCHAR)."
+    warning = _make_warning(search.decoder, "mistyped", [column], FaultCount(cause=cause), message)
+    return msgspec.structs.replace(warning, affects_result=fidelity.use not in Use.CAST | Use.DOCUMENT)
+
+
+def choose_cast(example: str | None) -> str:
+    """Return a SQL type that holds a number exactly, if there is one, with room for longer numbers on both sides."""
+    whole, _, fraction = format(Decimal(example or 0).copy_abs(), "f").partition(".")
+    if (spare := DECIMAL_DIGITS_MAX - len(whole + fraction)) < 0:
+        return "DOUBLE" if fraction else "BIGNUM"
+    is_short = len(whole + fraction) <= EXACT_DIGITS_MAX
+    return "DOUBLE" if is_short else f"DECIMAL({DECIMAL_DIGITS_MAX}, {len(fraction) + spare // 2})"
 
 
 def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Iterator[TopicWarning]:
@@ -141,6 +175,8 @@ def warn_slow(decoder: RecordDecoder, fields: Mapping[str, Field]) -> TopicWarni
     command = make_command(decoder, fields)
     cause = f"every query decodes {', '.join(fields)} from the records of topic {decoder.topic.name!r}"
     advice = "Attributes are faster, but these cannot be added. A schema has at most 256, so remove unused ones first."
+    if any(one.is_logical and one.kind is AttributeType.JSON for one in fields.values()):
+        advice = "An attribute cannot convert a whole list of decimals, so declare its elements."
     advice = advice if command is None else f"To store them as attributes, run: {command}"
     message = f"This is slow, because {cause}. {advice}"
     warning = _make_warning(decoder, "missing", [*fields], FaultCount(cause=cause), message, command)

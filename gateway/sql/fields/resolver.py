@@ -29,15 +29,16 @@ from .messages import (
     describe_unknown,
     iter_fault_warnings,
     iter_spelling_warnings,
-    warn_mixed,
     warn_shadowed,
     warn_slow,
+    warn_type,
 )
 from .rewriting import NamedField, RewrittenStatement, add_fields, find_providers
 from .scopes import USER, Candidate, Need, Reference, StatementNames
 from .search import SEARCHED, FieldSearch
 from .short_names import ShortName, bind_short_names, find_short_name
 from .source import FieldSource, MisfitError
+from .uses import Use, find_uses
 
 SLOW_RECORDS_MIN: Final = 100_000
 """A statement that decodes this many records gets a warning with the command that declares its fields."""
@@ -164,6 +165,10 @@ class FieldResolver:
         remaining = [one for one in self._names.references if id(one.node) not in short]
         self._names = replace(self._names, references=remaining)
         self._rewritten = add_fields(self._statement, self._names, self._look_up)
+        uses = find_uses(self._rewritten.statement.tree)
+        for table, columns in self._rewritten.columns.items():
+            for column, name in columns.items():
+                self._get_search(table).set_use(name, uses.get(fold_name(column), Use.OTHER))
         for topic, search in self._searches.items():
             if names := self._list_used_names(topic):
                 search.verify(snapshots[topic].scan_plan, spans[topic], names, is_exhaustive=self._is_exhaustive)
@@ -224,7 +229,7 @@ class FieldResolver:
 
     def _iter_name_warnings(self) -> Iterator[TopicWarning]:
         for topic, search in self._searches.items():
-            yield from (warn_mixed(search, one) for one in self._list_used_names(topic) if one in search.mixed)
+            yield from filter(None, (warn_type(search, one) for one in self._list_used_names(topic)))
         shadowed = {
             (self._statement.tables[table], candidate.name): candidate.item.alias
             for one in self._names.references

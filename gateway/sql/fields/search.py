@@ -9,6 +9,7 @@ for the remaining names. It then checks the types, because a sample proves nothi
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
@@ -16,13 +17,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
-from store.decoding.connect_types import ENVELOPE_PAYLOAD, find_envelope_type
-from store.decoding.stated_types import NUMBERS
+from store.decoding.connect_types import ENVELOPE_PAYLOAD, find_envelope_type, holds_decimals, parse_decimal
+from store.decoding.stated_types import NUMBERS, combine_types
 from store.inspection.causes import infer_field, normalize_steps
 from store.inspection.documents import as_number, as_object, is_declarable, show_value
 from store.inspection.field_binder import bind_field
-from store.inspection.field_inference import guess_field
+from store.inspection.field_inference import FoundField, apply_type, find_number_unit, fit_field, guess_field
 from store.inspection.located_records import SampledRecord
+from store.inspection.samples import Sample
 from store.model.declarations import implied_path
 from store.model.events import TimeRange
 from store.model.field_paths import PATH_STEPS_MAX, FieldPath, Step
@@ -35,7 +37,9 @@ from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
 from ..cte_scopes import fold_name
 from .decoder import PAYLOAD, FaultCount, FaultCounts, Misfit, RecordDecoder
+from .fidelity import DIFFERENT, NUMBER, Fidelity
 from .rewriting import NamedField
+from .uses import Use
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -73,17 +77,15 @@ UNLIMITED: Final = Limit(None, float("inf"))
 HITS_MAX: Final = 20
 """The number of records from which the type of a field is inferred that only the search has found."""
 SPELLINGS_MAX: Final = 8
-_DIFFERENT: Final = "its values have different types, such as"
-_TOO_LARGE: Final = "a double would round its large integers, such as"
 _ANY_FIELD: Final = {"any": Field(AttributeType.LONG, FieldPath(("",)))}
 
 
 class FieldSearch:
     """The fields of one topic for one statement.
 
-    `found` has them by the names that the statement uses. `seen` has the names of all sampled fields, and `mixed` has
-    the reason for each field that is text only because no other type holds its values. `searched_count` is the length
-    of the longest search, and `is_exhausted` is false if a search has ended at its limit.
+    `found` has them by the names that the statement uses. After a failed search, `seen` has the names of all sampled
+    fields. `mixed` has the reason for each field that is text only because no other type holds its values.
+    `searched_count` is the length of the longest search, and `is_exhausted` is false if one has ended at its limit.
     """
 
     def __init__(self, decoder: RecordDecoder) -> None:
@@ -100,6 +102,10 @@ class FieldSearch:
         self.is_exhausted = True
         self.is_verified = False
         """Whether the types have been checked against every record of the time range."""
+        self.numeric: Final = set[str]()
+        """The fields whose sampled values are mostly numbers, in quotes or not."""
+        self._sample = Sample(())
+        self._values: dict[str, Sequence[object]] = {}
         self._null_only: dict[str, NamedField] = {}
         self._prefixes: list[tuple[Step, ...]] = [()]
 
@@ -116,7 +122,9 @@ class FieldSearch:
                         size_bytes += one.size_bytes
             if part == span and len(records) < (limit.event_count or 0) and size_bytes < limit.size_bytes:
                 break
-        self._infer(sorted(records.values(), key=lambda one: (one.record.timestamp_ms, one.record.offset)), names)
+        ordered = sorted(records.values(), key=lambda one: (one.record.timestamp_ms, one.record.offset))
+        self._sample = self.decoder.make_sample(ordered)
+        self._infer(self._sample, names)
 
     def search(self, scan: ScanPlan, span: TimeRange, names: Collection[str]) -> None:
         """Look for the names, as they are spelled, in the newest records of a time range."""
@@ -140,16 +148,32 @@ class FieldSearch:
                 is_hit = np.ones(len(batch), np.bool_) if is_null is None else ~is_null
                 rows = np.flatnonzero(is_hit | decoded.is_mistyped.get(key, False))[:HITS_MAX].tolist()
                 if rows and name not in self.found:
-                    self._infer([*self.decoder.iter_records(batch, rows)], {one for one, _ in probes.values()})
+                    hits = self.decoder.make_sample([*self.decoder.iter_records(batch, rows)])
+                    self._infer(hits, {one for one, _ in probes.values()})
                     self.found.setdefault(name, NamedField(name, Field(AttributeType.DOUBLE, path)))
             if not (probes := {key: one for key, one in probes.items() if one[0] not in self.found}):
                 break
+        if not self.found.keys() >= {*names}:
+            paths = (one.field.path for one in self.decoder.find_fields(self._sample))
+            self.seen.update((join_path(path), None) for path in paths if is_declarable(path))
         self.searched_count = max(self.searched_count, count)
         self.is_exhausted &= not SEARCHED.is_reached(count, size_bytes)
 
     def accept_null_fields(self) -> None:
         """Take the fields that the records have, but only with the value null, as text."""
         self.found.update(self._null_only | self.found)
+
+    def set_use(self, name: str, use: Use) -> None:
+        """Record what the statement does with a field. Arithmetic makes numbers of mixed quoted and unquoted ones."""
+        path = self.found[name].field.path
+        self.decoder.fidelities[path].use |= use
+        if (
+            Use.ARITHMETIC in use
+            and name in self.mixed
+            and (fit := fit_field(path, self._values[name])).kind in NUMBERS
+        ):
+            self.found[name] = self.found[name]._replace(field=fit)
+            del self.mixed[name]
 
     def verify(self, scan: ScanPlan, span: TimeRange, names: Collection[str], *, is_exhaustive: bool) -> None:
         """Widen the types of these fields until they fit the newest records of a time range, or all of them.
@@ -162,21 +186,21 @@ class FieldSearch:
         limit, count, size_bytes = UNLIMITED if is_exhaustive else VERIFIED, 0, 0
         for batch in _read(scan, span, limit):
             count, size_bytes = count + len(batch), size_bytes + batch.nbytes
-            writer_count, fields = self.decoder.writer_count, self._get_fields(names)
-            decoded = self.decoder.decode(batch, fields)
+            writer_count = self.decoder.writer_count
+            decoded, found = self.decoder.read(batch, self._get_fields(names))
             if self.decoder.writer_count > writer_count:
                 self._bind(names)
-                decoded = self.decoder.decode(batch, fields := self._get_fields(names))
-            misfits = {one.name: one for one in self.decoder.iter_misfits(batch, fields, decoded)}
+                decoded, found = self.decoder.read(batch, self._get_fields(names))
+            misfits = {one.name: one for one in found}
             widened |= {name for name, one in misfits.items() if one.wider is not None}
             for one in misfits.values():
                 self._widen(one)
             accepted = {name: mask for name, mask in decoded.is_mistyped.items() if name not in misfits}
             self.decoder.count_faults(batch, decoded._replace(is_mistyped=accepted), faults)
         self.is_verified = not limit.is_reached(count, size_bytes)
-        # An integer that fitted a long may not fit a double.
-        if doubles := [name for name, one in self._get_fields(widened).items() if one.kind is AttributeType.DOUBLE]:
-            self.verify(scan, span, doubles, is_exhaustive=is_exhaustive)
+        # An integer that fitted a long may not fit a double, and a time may not fit a finer unit.
+        if changed := [name for name, one in self._get_fields(widened).items() if not one.kind.is_text]:
+            self.verify(scan, span, changed, is_exhaustive=is_exhaustive)
 
     def _widen(self, misfit: Misfit) -> None:
         """Take the wider type. A value that no type reads fails the statement only if that reads the record."""
@@ -186,8 +210,7 @@ class FieldSearch:
             self.mixed.pop(misfit.name, None)
             if wider.kind.is_text:
                 place = f"offset {misfit.record.record.offset} of partition {misfit.record.partition}"
-                reason = _TOO_LARGE if misfit.is_rounded else _DIFFERENT
-                self.mixed[misfit.name] = Mixed(f"{reason} {show_value(misfit.value)} at {place}", kinds)
+                self.mixed[misfit.name] = Mixed(f"{misfit.cause} {show_value(misfit.value)} at {place}", kinds)
 
     def _get_fields(self, names: Collection[str]) -> dict[str, Field]:
         return {name: self.found[name].field for name in names}
@@ -197,13 +220,13 @@ class FieldSearch:
             for name, field in self._get_fields(names).items():
                 self.found[name] = self.found[name]._replace(field=bind_field(field, roots))
 
-    def _infer(self, records: Sequence[SampledRecord], names: Collection[str]) -> None:
-        sample = self.decoder.make_sample(records)
+    def _infer(self, sample: Sample, names: Collection[str]) -> None:
         documents = [*map(sample.read, range(len(sample)))]
-        leaves = {one.field.path: one for one in self.decoder.find_fields(sample)}
-        self.seen.update((join_path(path), None) for path in leaves if is_declarable(path))
         if len(self._prefixes) == 1 and any(find_envelope_type(as_object(one) or {}) for one in documents):
             self._prefixes.append((ENVELOPE_PAYLOAD,))
+        wanted = {word for name in names for path in self._list_paths(name) for word in normalize_steps(path.steps)}
+        found = self.decoder.find_fields(sample, lambda step: wanted.issuperset(normalize_steps([step])))
+        leaves = {one.field.path: one for one in found}
         members, sparse = _Members(documents), list[str]()
         for name in [one for one in names if one not in self.found]:
             paths = [_match_case(path, members) or path for path in self._list_paths(name)]
@@ -211,11 +234,12 @@ class FieldSearch:
                 values = [value for one in documents if (value := path.find(one)) is not None]
                 if (leaf := leaves.get(path)) is None and not values:
                     continue
-                field = guess_field(path, values) if leaf is None else leaf.field
-                if (leaf is None or leaf.stated is None) and _reads_text_as_numbers(field, values):
-                    field = Field(AttributeType.STRING, path)
+                field = self._choose_field(leaf or _find_element(sample, path, values))
+                self._values[name] = values
+                if field.kind in NUMBERS or _are_mostly_numbers(values):
+                    self.numeric.add(name)
                 if field.kind.is_text and len(examples := _list_examples(values)) > 1:
-                    cause = f"{_DIFFERENT} {' and '.join(map(show_value, examples))}"
+                    cause = f"{DIFFERENT} {' and '.join(map(show_value, examples))}"
                     self.mixed[name] = Mixed(cause, {infer_field(path, one).kind for one in examples})
                 self.found[name] = NamedField(_respell(name, path), field)
                 sparse += [name] if len(values) < len(documents) else []
@@ -225,7 +249,15 @@ class FieldSearch:
                     self._null_only.setdefault(
                         name, NamedField(_respell(name, path), Field(AttributeType.STRING, path))
                     )
-        self._find_spellings(sparse, leaves, records, documents)
+        self._find_spellings(sparse, leaves, sample.records, documents)
+
+    def _choose_field(self, found: FoundField) -> Field:
+        field, values, stated = found
+        if stated is None and _reads_text_as_numbers(field := guess_field(field.path, values, is_query=True), values):
+            field = Field(AttributeType.STRING, field.path)
+        unit = find_number_unit(values) if stated is None and field.kind is AttributeType.TIMESTAMP else None
+        self.decoder.fidelities[field.path] = Fidelity(stated, unit)
+        return replace(field, is_logical=True) if stated is not None and holds_decimals(stated) else field
 
     def _find_spellings(
         self,
@@ -304,6 +336,23 @@ def _match_case(path: FieldPath, members: _Members) -> FieldPath | None:
             return None
         steps.append(name)
     return FieldPath(tuple(steps))
+
+
+def _find_element(sample: Sample, path: FieldPath, values: Sequence[object]) -> FoundField:
+    """Return a field inside a list or map, with its type if that is a decimal or a time."""
+    roots = {
+        sample.find_writer_type(row) or find_envelope_type(as_object(sample.read(row)) or {})
+        for row in range(len(sample))
+    }
+    stated = combine_types(filter(None, (one and one.find_descendant(path.steps) for one in roots)))
+    if not (holds_decimals(stated) or stated.may_round or stated.kind is AttributeType.TIMESTAMP):
+        return FoundField(Field(AttributeType.JSON, path), values)
+    return FoundField(apply_type(path, [parse_decimal(one, stated) for one in values], stated), values, stated)
+
+
+def _are_mostly_numbers(values: Sequence[object]) -> bool:
+    texts = {str(one) for one in values if one and isinstance(one, str | int | float)}
+    return 2 * sum(re.match(NUMBER, one) is not None for one in texts) >= len(texts)
 
 
 def _reads_text_as_numbers(field: Field, values: Sequence[object]) -> bool:

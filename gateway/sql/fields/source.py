@@ -87,8 +87,8 @@ class FieldSource(RemoteSource):
     def _add_fields(self, batch: pa.RecordBatch, fields: Mapping[str, Field], counts: FaultCounts) -> pa.RecordBatch:
         import pyarrow as pa
 
-        decoded = self._decoder.decode(batch, fields)
-        for misfit in self._decoder.iter_misfits(batch, fields, decoded):
+        decoded, misfits = self._decoder.read(batch, fields)
+        for misfit in misfits:
             message = describe_misfit(self._decoder, fields[misfit.name], misfit)
             raise MisfitError(message, can_widen=misfit.wider is not None)
         self._decoder.count_faults(batch, decoded, counts)

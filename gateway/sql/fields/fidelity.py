@@ -1,0 +1,177 @@
+"""Keeps the values of an undeclared field unchanged (docs/decisions/0113).
+
+The decoder of attributes rounds to the declared type, because someone chose that type. Nobody chose the type of an
+undeclared field, so it is also decoded as *probes*: as text, and in finer units. Python examines only the rows in which
+a probe shows something unusual.
+"""
+
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+import json
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from decimal import Decimal
+from typing import Final, NamedTuple, cast
+
+import numpy as np
+
+from store.decoding.connect_types import INFINITE_DATES, INFINITE_TIMES
+from store.decoding.part_readers import overlay_column
+from store.decoding.python_json_fields import INT64_MAX
+from store.decoding.stated_types import NUMBERS, StatedType
+from store.inspection.field_inference import has_identifier_name
+from store.inspection.time_units import choose_unit
+from store.model.blocks import Column
+from store.model.fields import AttributeType, Field, TimeUnit
+from store.query.column_arrays import to_arrow_array
+
+from .uses import Use
+
+SPELLINGS_MAX: Final = 100_000
+NUMBER: Final = r"^\s*[+-]?([0-9]{1,100}(\.[0-9]{0,100})?|\.[0-9]{1,100})([eE][+-]?[0-9]{1,3})?\s*$"
+DIFFERENT: Final = "its values have different types, such as"
+ROUNDED: Final = "a double would round its long numbers, such as"
+_RESPELLED: Final = "it has text that would change as a number, such as"
+_CUT: Final = "no timestamp has both the range and the precision of its values, such as"
+UNKNOWN_UNIT: Final = "its unit is ambiguous"
+_LONG_DECIMAL: Final = r"[1-9](\.?[0-9]){15}"
+# Programs print a double with up to 17 digits, and not always with the closest ones.
+_LONG_NUMBER: Final = r"[1-9](\.?[0-9]){17}|^-?[0-9]{16,}$"
+
+
+class Loss(NamedTuple):
+    """A row whose value a field would change, and the field to try next, if there is one."""
+
+    row: int
+    cause: str
+    wider: Field | None
+
+
+@dataclass
+class Fidelity:
+    """The facts about one field of one statement that its `Field` cannot express.
+
+    `number_unit` is the usual unit of a time's numbers. `rounded` is a number that a double cannot hold. The field
+    stays a double nevertheless if that is a fraction with which the statement only computes.
+    """
+
+    stated: StatedType | None = None
+    number_unit: TimeUnit | None = None
+    use: Use = Use.NONE
+    rounded: str | None = None
+
+    def __post_init__(self) -> None:
+        self._was_long = False
+        self._spellings: dict[float, tuple[str, bool]] = {}
+
+    @property
+    def is_numeric(self) -> bool:
+        """Whether the statement needs numbers, rather than the way in which they are written."""
+        return Use.ARITHMETIC in self.use or self.use is Use.ORDER
+
+    @property
+    def _is_decimal(self) -> bool:
+        return self.stated is not None and self.stated.kind in NUMBERS and bool(self.stated.name)
+
+    def list_probes(self, field: Field) -> list[Field]:
+        if field.kind is AttributeType.TIMESTAMP:
+            return [replace(to_text(field), is_logical=False), *_list_finer(field)]
+        if field.kind in NUMBERS and field.is_lenient and not self.is_numeric:
+            return [to_text(field), replace(to_text(field), is_lenient=False)]
+        may_round = field.kind is AttributeType.DOUBLE or (field.kind is AttributeType.LONG and self._is_decimal)
+        return [to_text(field)] if may_round else []
+
+    def restore(self, field: Field, column: Column, probes: Sequence[Column]) -> Column | Loss:
+        """Return the column with the values that the records have, or a value that its type cannot hold."""
+        if field.kind is AttributeType.TIMESTAMP:
+            return _find_cut(field, column, probes[1:]) or self._restore_times(field, column, probes[0])
+        if field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use:
+            texts = column.dictionary or ()
+            if next(_iter_matches(column, '^"'), None) is not None:
+                return replace(column, dictionary=[json.loads(one) if one[:1] == '"' else one for one in texts])
+        self._was_long |= field.kind is AttributeType.LONG
+        loss = self._find_rounded(field, column, probes[0]) if probes else None
+        return loss or (self._find_respelled(field, column, *probes) if len(probes) > 1 else None) or column
+
+    def _restore_times(self, field: Field, column: Column, texts: Column) -> Column | Loss:
+        if self.stated is not None:
+            signs = INFINITE_DATES if self.stated.is_date else INFINITE_TIMES
+            ends = _iter_matches(texts, f"^({'|'.join(signs)})$")
+            return _set_cells(column, {row: signs[text] * INT64_MAX for row, text in ends})
+        unit, cells = field.unit or field.cell_unit, dict[int, int]()
+        usual = f"^[0-9]{{{len(str(10**9 * unit.per_second))}}}$" if unit is self.number_unit else None
+        for row, text in _iter_matches(texts, NUMBER, usual):
+            if (own := choose_unit(number := Decimal(text), self.number_unit)) is None:
+                return Loss(row, UNKNOWN_UNIT, None)
+            self.number_unit = self.number_unit or (own if number else None)
+            cells[row] = math.floor(exact := number * field.cell_unit.per_second / own.per_second)
+            if abs(cells[row]) > INT64_MAX:
+                return Loss(row, _CUT, to_text(field))
+            if cells[row] != exact and (finer := _list_finer(field)):
+                return Loss(row, _CUT, finer[0])
+        return _set_cells(column, cells)
+
+    def _find_rounded(self, field: Field, column: Column, texts: Column) -> Loss | None:
+        for row, text in _iter_matches(texts, _LONG_DECIMAL if self._is_decimal else _LONG_NUMBER):
+            number = cast("float", column.values[row].item())
+            if not number or (written := Decimal(text)) == Decimal(repr(number)):
+                continue
+            is_whole, digit_count = written == written.to_integral_value(), len(written.as_tuple().digits)
+            if not self._is_decimal and written == Decimal(f"{number:.{digit_count}g}"):
+                continue
+            self.rounded = text
+            if not is_whole and self.use & ~Use.ORDER is Use.ARITHMETIC:
+                continue
+            may_be_long = is_whole and abs(written) <= INT64_MAX and not self._was_long
+            return Loss(row, ROUNDED, replace(field, kind=AttributeType.LONG) if may_be_long else to_text(field))
+        return None
+
+    def _find_respelled(self, field: Field, column: Column, texts: Column, quoted: Column) -> Loss | None:
+        """Find quoted text that is more than a number: "007", or "2.10" as an identifier or beside 2.1."""
+        padded = r"^0[0-9]|\.[0-9]*0$" if has_identifier_name(field.path) else "^0[0-9]"
+        for row, _ in _iter_matches(quoted, padded):
+            return Loss(row, _RESPELLED, to_text(field))
+        numbers = cast("list[float]", column.values.tolist())
+        for row, text in _iter_matches(texts, NUMBER):
+            own = text.removesuffix(".0"), quoted.is_null is None or not quoted.is_null[row]
+            other = self._spellings.get(number := numbers[row], own)
+            if number and own[0] != other[0] and (own[1] or other[1]):  # Producers often abbreviate zero.
+                return Loss(row, _RESPELLED, to_text(field))
+            if len(self._spellings) < SPELLINGS_MAX:
+                self._spellings[number] = max(own, other)
+        return None
+
+
+def to_text(field: Field) -> Field:
+    return replace(field, kind=AttributeType.STRING, unit=None, is_lenient=True)
+
+
+def _list_finer(field: Field) -> list[Field]:
+    units = (one for one in TimeUnit if one.per_second > field.cell_unit.per_second)
+    return [replace(field, unit=one) for one in units]
+
+
+def _find_cut(field: Field, column: Column, probes: Sequence[Column]) -> Loss | None:
+    """Find a time with finer digits. A probe misreads plain numbers, and then does not agree with the column."""
+    cells = column.values.view(np.int64)
+    for finer, probe in zip(_list_finer(field), probes, strict=True):
+        whole, rest = np.divmod(probe.values.view(np.int64), finer.cell_unit.per_second // field.cell_unit.per_second)
+        if (is_cut := (whole == cells) & (rest != 0) & (probe.values != cells)).any():
+            return Loss(int(is_cut.argmax()), _CUT, finer)
+    return None
+
+
+def _iter_matches(texts: Column, pattern: str, excluded: str | None = None) -> Iterator[tuple[int, str]]:
+    import pyarrow.compute as pc
+
+    is_match = pc.match_substring_regex(array := to_arrow_array(texts), pattern)
+    if excluded is not None:
+        is_match = pc.and_not(is_match, pc.match_substring_regex(array, excluded))
+    rows = pc.indices_nonzero(is_match)
+    return cast("Iterator[tuple[int, str]]", zip(rows.to_pylist(), array.take(rows).to_pylist(), strict=True))
+
+
+def _set_cells(column: Column, cells: Mapping[int, int]) -> Column:
+    return overlay_column(column, np.array([*cells], np.int64), Column(np.array([*cells.values()], np.int64)))
