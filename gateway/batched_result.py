@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from sharding.api.streams import ResultMetadata
+from store.inspection.topic_warnings import TopicWarning
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -21,3 +22,5 @@ class BatchedResult:
     meta: ResultMetadata
     check_access: Callable[[], None] = lambda: None
     """Raises ForbiddenError once access is revoked. It is for readers that keep part of a batch for later."""
+    list_final_warnings: Callable[[], Sequence[TopicWarning]] | None = None
+    """Returns the warnings about all rows once they are read, if those in `meta` cover only the first. It blocks."""

@@ -109,5 +109,14 @@ class InvalidQueryError(StoreError):
     """A query is invalid, for example because of an unknown attribute, a type mismatch or a malformed cursor."""
 
 
+class UnreliableResultError(InvalidQueryError):
+    """In strict mode, a result may be wrong or incomplete. The message has the warning and its remedy."""
+
+    def __init__(self, message: str, topic: str = "", command: str | None = None) -> None:
+        super().__init__(message)
+        self.topic = topic
+        self.command = command
+
+
 class QueryTooLargeError(StoreError):
     """A query exceeds a limit on result rows or memory."""

@@ -69,6 +69,7 @@ def connect(
     password: str = "",
     ca_file: str | Path = "",
     timeout_s: float = TIMEOUT_S,
+    strict: bool | None = None,
 ) -> Database:
     """Connect to the node that `timesplit serve` runs at `url`, and through it to its cluster.
 
@@ -76,7 +77,8 @@ def connect(
             print(database.events("trades", start="now-15m"))
 
     `ca_file` is a PEM file with the CA certificate that signed the nodes' certificates, if this machine does not
-    already trust it. `timeout_s` is the longest time to wait while the node sends nothing.
+    already trust it. `timeout_s` is the longest time to wait while the node sends nothing. `strict` is the
+    default for the queries of this connection.
 
     Raises NodeUnreachableError, LoginError, or SettingsError if `url` is invalid.
     """
@@ -88,7 +90,7 @@ def connect(
         raise NodeUnreachableError(f"The server at {client.url} is not a Timesplit node: {rejection}") from rejection
     if user:
         _log_in(client)
-    return Database(_RemoteNode(client))
+    return Database(_RemoteNode(client, strict=strict))
 
 
 def _log_in(client: HttpClient) -> None:
@@ -107,6 +109,7 @@ def connect_async(
     password: str = "",
     ca_file: str | Path = "",
     timeout_s: float = TIMEOUT_S,
+    strict: bool | None = None,
 ) -> DatabaseOpener:
     """Connect to a node like `connect`, but return an `AsyncDatabase`, whose methods are awaited.
 
@@ -115,14 +118,17 @@ def connect_async(
 
     Without `async with`, await the result, and later `database.close()`.
     """
-    return DatabaseOpener(partial(connect, url, user=user, password=password, ca_file=ca_file, timeout_s=timeout_s))
+    return DatabaseOpener(
+        partial(connect, url, user=user, password=password, ca_file=ca_file, timeout_s=timeout_s, strict=strict)
+    )
 
 
 class _RemoteNode:
     """Implements `DatabaseNode` over HTTP. No connection stays open between requests."""
 
-    def __init__(self, client: HttpClient) -> None:
+    def __init__(self, client: HttpClient, *, strict: bool | None) -> None:
         self._client = client
+        self._query_defaults = {"format": "arrow"} | ({} if strict is None else {"strict": str(strict)})
         self._sessions = SessionTokens()
         self._is_closed = False
         self.sync = RemoteSync(self._request)
@@ -201,11 +207,13 @@ class _RemoteNode:
     def latest(self, topic: str, params: QueryParams) -> "pa.Table":
         return self._query_table(topic, "latest", params, lambda: parse_latest_query(params, wall_ms()))
 
-    def sql(self, statement: str, parameters: Parameters) -> "pa.Table":
+    def sql(self, statement: str, parameters: Parameters, params: QueryParams) -> "pa.Table":
         import pyarrow as pa
 
         body = Body(encode_sql_request(statement, parameters))
-        found = self._request("POST", "/sql", {"format": "arrow"}, body=body, default_error=InvalidQueryError)
+        found = self._request(
+            "POST", "/sql", {**self._query_defaults, **params}, body=body, default_error=InvalidQueryError
+        )
         return pa.ipc.open_stream(found).read_all()
 
     def watermark(self, topic: str) -> WatermarkDescription:
@@ -235,7 +243,7 @@ class _RemoteNode:
         found = self._request(
             "GET",
             f"{_make_topic_path(topic)}/{endpoint}",
-            {**params, "format": "arrow"},
+            {**self._query_defaults, **params},
             parse=parse,
             default_error=default_error,
         )

@@ -38,11 +38,12 @@ from gateway.materialized.service import MaterializedViews
 from gateway.materialized.statements import parse_view_statement
 from gateway.sql.errors import SqlEndedError, SqlMissingError
 from gateway.sql.service import SqlService
+from gateway.strict_mode import check_metadata, make_strict, parse_strict
 from raft.errors import DirectoryLockedError, SingleMemberOnlyError
 from raft.interfaces import GroupId
 from sharding.api.buffers import Ack, Flushed
 from sharding.api.consistency import LINEARIZABLE, Consistency
-from sharding.api.streams import LeaseResult, SplitDescription, StreamApi, WatermarkDescription
+from sharding.api.streams import LeaseResult, ResultMetadata, SplitDescription, StreamApi, WatermarkDescription
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import InvalidRequestError
 from sharding.node import Node
@@ -51,7 +52,7 @@ from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.services.inserts import Inserts, Outcome
 from sharding.services.stream_access import open_stream
 from sharding.topics.batch_builder import NewRecord
-from store.errors import InvalidQueryError
+from store.errors import InvalidQueryError, UnreliableResultError
 from store.inspection.proposal import Proposal
 from store.model.queries import AggregateQuery, EventsQuery
 
@@ -67,6 +68,7 @@ from .config.worker_directories import find_worker_folders
 from .databases.asynchronous import DatabaseOpener
 from .databases.database import Database
 from .databases.embedded_sync import EmbeddedSync
+from .databases.hints import replace_commands
 from .databases.parameters import Parameters
 from .databases.records import Record
 from .databases.time_arguments import parse_arguments
@@ -194,19 +196,19 @@ class _EmbeddedNode:
     def events(self, topic: str, params: QueryParams) -> "pa.Table":
         query = parse_arguments(lambda: parse_events_query(params, wall_ms()))
         consistency = parse_arguments(lambda: parse_consistency(params))
-        return self._call(lambda: self._core.events(topic, query, consistency))
+        return self._call(lambda: self._core.events(topic, query, consistency, params))
 
     def aggregate(self, topic: str, params: QueryParams) -> "pa.Table":
         query = parse_arguments(lambda: parse_aggregate_query(params, wall_ms()))
         consistency = parse_arguments(lambda: parse_consistency(params))
-        return self._call(lambda: self._core.aggregate(topic, query, consistency))
+        return self._call(lambda: self._core.aggregate(topic, query, consistency, params))
 
     def latest(self, topic: str, params: QueryParams) -> "pa.Table":
         query = parse_arguments(lambda: parse_latest_query(params, wall_ms()))
-        return self._call(lambda: self._core.events(topic, query, LINEARIZABLE))
+        return self._call(lambda: self._core.events(topic, query, LINEARIZABLE, params))
 
-    def sql(self, statement: str, parameters: Parameters) -> "pa.Table":
-        return self._call(lambda: self._core.sql(statement, parameters))
+    def sql(self, statement: str, parameters: Parameters, params: QueryParams) -> "pa.Table":
+        return self._call(lambda: self._core.sql(statement, parameters, params))
 
     def watermark(self, topic: str) -> WatermarkDescription:
         return self._call(lambda: self._core.watermark(topic))
@@ -235,6 +237,7 @@ class _Core:
     sql_service: SqlService
     views: MaterializedViews
     failures: list[Exception]
+    is_strict: bool
 
     @property
     def node(self) -> Node:
@@ -268,22 +271,32 @@ class _Core:
     async def alter_topic(self, name: str, changes: TopicChanges) -> Topic:
         return self.describe(await alter_topic(self.node, name, changes))
 
-    async def events(self, topic: str, query: EventsQuery, consistency: Consistency) -> "pa.Table":
+    async def events(self, topic: str, query: EventsQuery, consistency: Consistency, params: QueryParams) -> "pa.Table":
         import pyarrow as pa
 
         async def read() -> pa.Table:
             result = await (await self.stream(topic)).events(query, consistency=consistency)
             table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
-            return table.replace_schema_metadata(table_metadata(result.meta))
+            return self._add_metadata(table, result.meta, params)
 
         return await self._admit(read, [topic])
 
-    async def aggregate(self, topic: str, query: AggregateQuery, consistency: Consistency) -> "pa.Table":
+    async def aggregate(
+        self, topic: str, query: AggregateQuery, consistency: Consistency, params: QueryParams
+    ) -> "pa.Table":
         async def read() -> "pa.Table":
             result = await (await self.stream(topic)).aggregate(query, consistency=consistency)
-            return result.table.replace_schema_metadata(table_metadata(result.meta))
+            return self._add_metadata(result.table, result.meta, params)
 
         return await self._admit(read, [topic])
+
+    def _wants_strict(self, params: QueryParams) -> bool:
+        return parse_strict(params.get("strict"), default=self.is_strict)
+
+    def _add_metadata(self, table: "pa.Table", meta: ResultMetadata, params: QueryParams) -> "pa.Table":
+        if self._wants_strict(params):
+            check_metadata(meta)
+        return table.replace_schema_metadata(table_metadata(meta))
 
     async def _admit(self, read: Callable[[], Awaitable["pa.Table"]], topics: Sequence[str] = ()) -> "pa.Table":
         """Read a whole result, and start again if a key is erased from one of its topics meanwhile."""
@@ -295,9 +308,13 @@ class _Core:
             return table
 
         with self.node.streams.admission.open("") as ticket:
-            return await ticket.start(read_current)
+            try:
+                return await ticket.start(read_current)
+            except UnreliableResultError as error:  # Commands cannot reach an embedded node.
+                error.args = (replace_commands(str(error), error.topic, error.command),)
+                raise
 
-    async def sql(self, statement: str, parameters: Parameters) -> "pa.Table":
+    async def sql(self, statement: str, parameters: Parameters, params: QueryParams) -> "pa.Table":
         """Run a SQL query.
 
         Raises InvalidArgumentError if the `sql` extra is missing or the query's process has ended.
@@ -305,7 +322,9 @@ class _Core:
         import pyarrow as pa
 
         async def read() -> pa.Table:
+            is_strict = self._wants_strict(params)
             result = await self.sql_service.query(statement, parameters, None)
+            result = await make_strict(result) if is_strict else result
             table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
             has_gaps = result.meta.freshness.missing_schemas or result.meta.warnings
             return table.replace_schema_metadata(table_metadata(result.meta)) if has_gaps else table
@@ -377,7 +396,7 @@ async def _start_core(settings: Settings) -> _Core:
     sql = make_sql_service(settings, assembly, make_history_processes(settings))
     views = MaterializedViews(assembly.node, sql, now_ms=wall_ms, is_embedded=True)
     views.scheduler.start()
-    return _Core(assembly, inserts, sql, views, failures)
+    return _Core(assembly, inserts, sql, views, failures, settings.strict_queries)
 
 
 def _to_async(work: Callable[[], T]) -> Callable[[], Awaitable[T]]:

@@ -26,7 +26,7 @@ from sharding.errors import (
     UnknownPartitionError,
     UnknownTopicError,
 )
-from store.errors import InvalidQueryError, InvalidSchemaError, QueryTooLargeError
+from store.errors import InvalidQueryError, InvalidSchemaError, QueryTooLargeError, UnreliableResultError
 
 if TYPE_CHECKING:
     from sharding.api.sync import SyncStatus
@@ -69,6 +69,7 @@ __all__ = [
     "TopicExistsError",
     "UnknownPartitionError",
     "UnknownTopicError",
+    "UnreliableResultError",
 ]
 
 EXIT_USAGE = 2

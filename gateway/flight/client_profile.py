@@ -7,7 +7,10 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
+from ..strict_mode import parse_strict
+
 PARAMETER_TYPES_HEADER: Final = "parameter-types"
+ADBC_AGENT: Final = "ADBC Flight SQL Driver"
 ARROW_JAVA_18_3_AGENT: Final = "grpc-java-netty/1.71.0"
 """The whole user agent of the JDBC driver 18.3.0. Earlier drivers have another gRPC, and later ones add their name."""
 
@@ -25,19 +28,24 @@ class ParameterTyping(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ClientProfile:
-    """How types are declared to a client.
+    """How types are declared to a client, and whether it is in strict mode.
 
     `hides_time_zones`: timestamps are announced without a time zone, although the data has one. The JDBC driver 18.3.0
     cannot call `getObject` on a column that is announced with one (apache/arrow-java#839), and DBeaver reads every
     timestamp that way. The driver takes the zone from the data, so the values do not change.
+
+    `needs_schema`: GetFlightInfo announces the schema of a query's result. ADBC would return that one instead of the
+    data's schema, which has the warnings.
     """
 
     parameter_typing: ParameterTyping = ParameterTyping.INFERRED
     hides_time_zones: bool = False
+    needs_schema: bool = True
+    is_strict: bool = False
 
 
 def read_client_profile(
-    headers: Mapping[str, str], default: ParameterTyping = ParameterTyping.INFERRED
+    headers: Mapping[str, str], default: ParameterTyping = ParameterTyping.INFERRED, *, is_strict: bool = False
 ) -> ClientProfile:
     """Return the profile of the client that sent these headers. Raises InvalidQueryError."""
     value = headers.get(PARAMETER_TYPES_HEADER, default)
@@ -47,4 +55,5 @@ def read_client_profile(
         raise InvalidQueryError(
             f"The {PARAMETER_TYPES_HEADER} header is {value[:200]!r}. Set it to 'typed', 'inferred' or 'text'."
         ) from error
-    return ClientProfile(parameter_typing, headers.get("user-agent") == ARROW_JAVA_18_3_AGENT)
+    agent, is_strict = headers.get("user-agent", ""), parse_strict(headers.get("strict"), default=is_strict)
+    return ClientProfile(parameter_typing, agent == ARROW_JAVA_18_3_AGENT, not agent.startswith(ADBC_AGENT), is_strict)

@@ -22,6 +22,7 @@ from store.inspection.topic_warnings import warnings_metadata
 from ..sql.information_schema import list_readable_topics
 from ..sql.result_schema import Parameters
 from ..sql.service import SqlService
+from ..strict_mode import make_strict
 from .bindings import decode_parameters, make_parameter_schema, validate_values
 from .catalog import run_metadata_command
 from .client_profile import ClientProfile, ParameterTyping
@@ -73,7 +74,8 @@ class FlightSql:
             table = await anyio.to_thread.run_sync(run_metadata_command, request, topics, self.version, client)
             return FlightResult(table.schema, _iter_batches(table))
         text, values = _parse_statement(request)
-        result = await self.sql.query(text, values, requester, is_announced=True)
+        result = await self.sql.query(text, values, requester, is_announced=client.needs_schema)
+        result = await make_strict(result) if client.is_strict else result
         schema = to_flight_schema(result.schema)
         metadata = warnings_metadata(result.meta.warnings)
         if missing := result.meta.freshness.missing_schemas:

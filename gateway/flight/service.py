@@ -129,6 +129,8 @@ class FlightService:
 
     async def _get_flight_info(self, request: bytes, context: Context, requester: Requester) -> bytes:
         descriptor = decode_message(pb.FlightDescriptor, request)
+        if not self._read_client(context).needs_schema and isinstance(extract_command(descriptor), QueryCommand):
+            return encode_flight_info(b"", descriptor)
         return encode_flight_info(await self._announce_schema(descriptor, context, requester), descriptor)
 
     async def _get_schema(self, request: bytes, context: Context, requester: Requester) -> bytes:
@@ -201,7 +203,8 @@ class FlightService:
             await context.write(pb.ActionType(type=kind, description=text).SerializeToString())
 
     def _read_client(self, context: Context) -> ClientProfile:
-        return read_client_profile(_read_headers(context), self._settings.parameter_typing)
+        settings = self._settings
+        return read_client_profile(_read_headers(context), settings.parameter_typing, is_strict=settings.is_strict)
 
     @asynccontextmanager
     async def _stall_timeout(self, action: str) -> AsyncGenerator[None]:

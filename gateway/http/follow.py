@@ -20,14 +20,17 @@ from sharding.api.streams import StreamApi
 from sharding.errors import NotLeaderError, SchemaUnavailableError, TimedOutError
 from store.model.queries import AggregateQuery, EventsQuery
 
+from ..strict_mode import check_metadata
 from .admission import Admission
 from .content_negotiation import find_preferred_type
 from .follow_feeds import ChangedWindowFeed, EventFeed, FeedPage, FinalWindowFeed, FollowCursor, FollowFeed
 from .metrics import HttpMetrics
+from .non_finite import check_finite
 from .problems import HttpError
 from .python_rows import RowStyle
 from .request_access import get_request_access
-from .result_formats import Encoder, encode_text, result_headers
+from .result_formats import Encoder, encode_text, result_headers, wants_strict
+from .settings import HttpSettings
 from .streaming_response import ResponseResources, StreamedResponse, head_response
 
 HEARTBEAT_S: Final = 15.0
@@ -86,9 +89,15 @@ class FollowResponder:
     """Creates `follow=true` responses. They all end when `is_stopping` returns True."""
 
     def __init__(
-        self, admission: Admission, metrics: HttpMetrics, is_stopping: Callable[[], bool], encoder: Encoder
+        self,
+        admission: Admission,
+        settings: HttpSettings,
+        metrics: HttpMetrics,
+        is_stopping: Callable[[], bool],
+        encoder: Encoder,
     ) -> None:
         self._admission = admission
+        self._settings = settings
         self._metrics = metrics
         self._is_stopping = is_stopping
         self._encoder = encoder
@@ -102,7 +111,7 @@ class FollowResponder:
         is_event_stream, media_type = accepted == EVENT_STREAM, accepted or NDJSON
         ticket = self._admission.admit_follower()
         try:
-            first = await self._fetch_page(feed, 0)
+            first = await self._fetch_page(request, feed, 0)
             assert first is not None, "A feed always has a first page."
             # X-Accel-Buffering stops proxies from holding an event back until more arrive.
             headers = {**result_headers(first.meta), "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
@@ -140,21 +149,26 @@ class FollowResponder:
                 await anyio.sleep(min(wait_ms / 1000, POLL_S))
                 continue
             try:
-                page = await self._fetch_page(feed, POLL_S)
+                page = await self._fetch_page(request, feed, POLL_S)
             except (*_TRANSIENT_ERRORS, HttpError):
                 # A leader or writer schema is temporarily unavailable, or too many queries are running.
                 page = None
                 await anyio.sleep(POLL_S)
 
-    async def _fetch_page(self, feed: FollowFeed, wait_s: float) -> FeedPage | None:
+    async def _fetch_page(self, request: Request, feed: FollowFeed, wait_s: float) -> FeedPage | None:
         """Wait up to `wait_s` for the feed's next page, or return None. Raises HttpError 429 at the query limit."""
         if not await feed.has_more(wait_s):
             return None
         ticket = self._admission.admit_query()
         try:
-            return await feed.next()
+            page = await feed.next()
         finally:
             ticket.close()
+        if wants_strict(request, self._settings):
+            check_metadata(page.meta)
+            for batch in page.batches:
+                check_finite(batch)
+        return page
 
     async def _encode_page(self, page: FeedPage, *, is_event_stream: bool) -> bytes:
         lines = b"".join([await encode_text(batch, RowStyle.JSON_LINES, self._encoder) for batch in page.batches])

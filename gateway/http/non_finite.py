@@ -10,6 +10,8 @@ import numpy as np
 
 from store.inspection.topic_warnings import TopicWarning
 
+from ..strict_mode import check_warnings
+
 if TYPE_CHECKING:
     import pyarrow as pa
 
@@ -68,6 +70,13 @@ class NonFiniteCounter:
             message=message,
         )
         return [warning]
+
+
+def check_finite(batch: "pa.RecordBatch", *, is_nested_only: bool = False) -> None:
+    """Raise UnreliableResultError if JSON would have null for a value of a streamed batch."""
+    counter = NonFiniteCounter(batch.schema, is_nested_only=is_nested_only)
+    counter.add(batch)
+    check_warnings(counter.list_warnings(is_complete=False))
 
 
 def _has_floats(kind: "pa.DataType") -> bool:

@@ -65,6 +65,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "schema": "The column types, as a JSON object.",
     "sealed": "If true, list only the sealed splits that this node knows, which needs no other node.",
     "sheet": "The sheet to read from a workbook.",
+    "strict": "If true, a warning that affects the result is an error. The default is the setting strict_queries.",
     "text": "Columns to read as text.",
     "time": "The field, column or path that contains the event time.",
     "time_format": "The format of the time field: auto, rfc3339, s, ms, us or ns.",
@@ -81,7 +82,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
         " `[not] in`, `[not] between` or `is [not] null`, and are combined with `and`, `or`, `not` and parentheses."
     ),
 }
-BOOLEAN_PARAMETERS: Final = frozenset(("discard_unsent", "follow", "part", "positions", "redirect", "sealed"))
+BOOLEAN_PARAMETERS: Final = frozenset(("discard_unsent", "follow", "part", "positions", "redirect", "sealed", "strict"))
 CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     **FILE_CHOICES,
     "ack": ACKS,

@@ -320,7 +320,7 @@ def _parse_choice(choices: type[Choice], parameters: QueryParams, name: str, def
 
 
 SPAN_NAMES: Final = frozenset(("from", "to", "consistency", "as_of"))
-_QUERY_NAMES: Final = SPAN_NAMES | {"where", "key", "find", "complete", "format", "formulas"}
+_QUERY_NAMES: Final = SPAN_NAMES | {"where", "key", "find", "complete", "format", "formulas", "strict"}
 EVENTS_NAMES: Final = _QUERY_NAMES | {"columns", "order", "limit", "cursor", "after", "wait", "follow"}
 LATEST_NAMES: Final = _QUERY_NAMES - {"to"} | {"by", "at", "columns", "limit"}
 AGGREGATE_NAMES: Final = _QUERY_NAMES | {"agg", "every", "origin", "tz", "by", "fill", "follow", "emit", "after"}

@@ -87,6 +87,7 @@ PROBLEMS: tuple[tuple[type[Exception], ProblemKind], ...] = (
     (sharding.ShardingError, ProblemKind(500, "UNKNOWN_SERVER_ERROR")),
     (SqlEndedError, ProblemKind(503, "SERVICE_UNAVAILABLE")),
     (HistoryEndedError, ProblemKind(503, "SERVICE_UNAVAILABLE")),
+    (store.UnreliableResultError, ProblemKind(400, "UNRELIABLE_RESULT")),
     (store.InvalidQueryError, ProblemKind(400, "INVALID_REQUEST")),
     (store.InvalidSchemaError, ProblemKind(400, "INVALID_REQUEST")),
     (store.InvalidTimeError, ProblemKind(400, "INVALID_REQUEST")),

@@ -23,10 +23,12 @@ from sharding.api.streams import ResultMetadata
 from store.inspection.fix_commands import topics_command
 from store.inspection.topic_warnings import TopicWarning, warnings_metadata
 
+from ..strict_mode import parse_strict
 from .content_negotiation import find_preferred_type
 from .non_finite import NonFiniteCounter
 from .problems import HttpError
 from .python_rows import RowStyle, format_csv
+from .settings import HttpSettings
 from .text_rows import format_rows, try_format_rows_quickly
 
 if TYPE_CHECKING:
@@ -73,6 +75,11 @@ def negotiate_format(request: Request, default: ResultFormat) -> ResultFormat:
 
 def wants_escaped_formulas(request: Request) -> bool:
     return request.query_params.get("formulas") == "escape"
+
+
+def wants_strict(request: Request, settings: HttpSettings) -> bool:
+    """Read `strict=`, or else `X-Strict`. A node of release 0.2 rejects the parameter, and ignores the header."""
+    return parse_strict(request.query_params.get("strict", request.headers.get("x-strict")), default=settings.is_strict)
 
 
 def _requested_format(request: Request, default: ResultFormat) -> ResultFormat:
@@ -165,6 +172,7 @@ class Rows:
     limit_count: int | None = None
     is_usually_small: bool = False
     is_partly_checked: bool = False
+    is_strict: bool = False
 
 
 class Encoder(Protocol):

@@ -33,3 +33,4 @@ class HttpSettings:
     close_deadline_s: int = 3
     proxies: str = ""
     is_local_only: bool = False
+    is_strict: bool = False

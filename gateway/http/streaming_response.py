@@ -23,9 +23,10 @@ from starlette.types import Message, Receive, Scope, Send
 
 from raft.tasks import start_task
 
+from ..strict_mode import check_metadata
 from .admission import AdmissionTicket
 from .metrics import HttpMetrics
-from .non_finite import NonFiniteCounter
+from .non_finite import NonFiniteCounter, check_finite
 from .problems import find_error_response
 from .request_access import get_request_access
 from .result_formats import (
@@ -94,6 +95,8 @@ async def start_response(
             check_parquet_types(rows.schema)
         resources.metrics.queries.add(perf_counter_ns() - resources.ticket.started_ns)
         rows = _warn_about_non_finite(rows, form, read, is_complete=is_complete)
+        if rows.is_strict:
+            check_metadata(rows.meta)
         headers = result_headers(rows.meta)
         if is_complete and (cursor := rows.cursor()) is not None:
             headers["X-Cursor"] = cursor
@@ -104,7 +107,7 @@ async def start_response(
     if request.method == "HEAD":
         await resources.close()
         return head_response(headers, MEDIA_TYPES[form])
-    all_rows = replace(rows, batches=_chain_batches(read, rows.batches, recheck))
+    all_rows = replace(rows, batches=_chain_batches(read, rows, form, recheck))
     escapes = form is ResultFormat.CSV and wants_escaped_formulas(request)
     if form is ResultFormat.PARQUET and is_complete and size_bytes <= TINY_BYTES_MAX:
         encoder = _run_inline
@@ -307,13 +310,15 @@ def _warn_about_non_finite(rows: Rows, form: ResultFormat, read: list["pa.Record
 
 
 async def _chain_batches(
-    read: list["pa.RecordBatch"], batches: AsyncIterator["pa.RecordBatch"], recheck: Callable[[], None]
+    read: list["pa.RecordBatch"], rows: Rows, form: ResultFormat, recheck: Callable[[], None]
 ) -> AsyncGenerator["pa.RecordBatch"]:
     for batch in read:
         yield batch
     read.clear()
-    async for batch in batches:
+    async for batch in rows.batches:
         recheck()
+        if rows.is_strict and rows.is_partly_checked:
+            check_finite(batch, is_nested_only=form is ResultFormat.CSV)
         yield batch
 
 

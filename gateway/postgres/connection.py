@@ -82,6 +82,7 @@ class PostgresConnection:
             admit=self._admit,
             on_error=self._audit_error,
             stall_s=services.settings.stall_s,
+            is_strict=services.settings.is_strict,
         )
 
     async def serve(self, process_id: int) -> None:

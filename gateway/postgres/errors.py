@@ -101,6 +101,7 @@ STATES: Final[tuple[tuple[type[Exception], SqlState], ...]] = (
     (sharding.ShardingError, SqlState.INTERNAL),
     (store.SourceChangedError, SqlState.UNAVAILABLE),
     (store.QueryTooLargeError, SqlState.OVERLOADED),
+    (store.UnreliableResultError, SqlState.DATA_EXCEPTION),
     (store.InvalidQueryError, SqlState.INVALID_QUERY),
     (store.StoreError, SqlState.INTERNAL),
 )

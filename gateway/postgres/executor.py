@@ -20,12 +20,13 @@ from ..sql.postgres.dialect import PostgresDialect
 from ..sql.postgres.types import TEXT
 from ..sql.result_schema import SqlPlan
 from ..sql.service import SqlService
+from ..strict_mode import make_strict
 from . import messages
 from .commands import Command, Verb, parse_command
 from .errors import PostgresError, SqlState, StaleStatementError
 from .portals import Portal, Portals
 from .rows import encode_rows
-from .session_state import SessionState
+from .session_state import STRICT, SessionState
 from .statements import Column, PreparedStatement, PreparedStatements, list_columns
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ INLINE_BYTES_MAX: Final = 1 << 12
 RECOVERING_VERBS: Final = frozenset((Verb.COMMIT, Verb.ROLLBACK, Verb.ROLLBACK_TO))
 
 ChangeView = Callable[[ViewStatement, PostgresDialect], Awaitable[None]]
+_DETAILS: Final = {True: "The result may be affected.", False: "The result is not affected."}
 
 
 class PortalExecutor:
@@ -69,9 +71,9 @@ class PortalExecutor:
                 SqlState.FAILED_TRANSACTION, "The transaction has failed, and runs no more statements. Send ROLLBACK."
             )
 
-    async def warn(self, state: SqlState, text: str) -> None:
+    async def warn(self, state: SqlState, text: str, detail: str = "") -> None:
         if self._state.settings["client_min_messages"].lower() != "error":
-            await self._send(messages.build_notice(state, text))
+            await self._send(messages.build_notice(state, text, detail=detail))
 
     async def plan(self, query: str, values: Sequence[object] | None) -> SqlPlan:
         with self._admit():
@@ -156,14 +158,16 @@ class PortalExecutor:
             return
         try:
             if command is None:
+                self._state.check_time_zone()
                 portal.resources.enter_context(self._admit())
                 result = await self._sql.query(
                     statement.text, portal.values, self._requester, dialect=self._state.dialect
                 )
+                result = await make_strict(result) if self._state.is_on(STRICT) else result
                 portal.attach(list_columns(result.schema), result.batches)
                 portal.watch(get_ticket(), result.check_access)
                 for warning in result.meta.warnings:
-                    await self.warn(SqlState.WARNING, warning.message)
+                    await self.warn(SqlState.WARNING, warning.message, _DETAILS[warning.affects_result])
             elif (columns := self._list_command_columns(command)) is not None:
                 is_show = command.verb is Verb.SHOW
                 portal.attach(columns, self._show(command.name) if is_show else self._read_cursor(command))

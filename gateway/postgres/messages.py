@@ -265,8 +265,11 @@ def build_error(
     return _build_report(b"E", fields if routine is None else {**fields, b"R": routine})
 
 
-def build_notice(sqlstate: str, message: str, severity: Literal["NOTICE", "WARNING"] = "WARNING") -> bytes:
-    return _build_report(b"N", {b"S": severity, b"V": severity, b"C": sqlstate, b"M": message})
+def build_notice(
+    sqlstate: str, message: str, severity: Literal["NOTICE", "WARNING"] = "WARNING", *, detail: str = ""
+) -> bytes:
+    fields = {b"S": severity, b"V": severity, b"C": sqlstate, b"M": message}
+    return _build_report(b"N", {**fields, b"D": detail} if detail else fields)
 
 
 def _build_report(kind: bytes, fields: Mapping[bytes, str]) -> bytes:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from ..sql.postgres.dialect import DEFAULT_SETTINGS, SCHEMA, PostgresDialect
+from ..strict_mode import REJECTION
 from .commands import check_isolation
 from .errors import PostgresError, SqlState
 
@@ -19,7 +20,8 @@ REPORTED: Final = (
     *("server_encoding", "server_version", "standard_conforming_strings", "TimeZone"),
 )
 """The settings that are sent as ParameterStatus."""
-_DEFAULTS: Final = {"idle_in_transaction_session_timeout": "0", "lock_timeout": "0", **DEFAULT_SETTINGS}
+STRICT: Final = "timesplit.strict"
+_DEFAULTS: Final = {STRICT: "off", "idle_in_transaction_session_timeout": "0", "lock_timeout": "0", **DEFAULT_SETTINGS}
 _NAMES: Final = {name.lower(): name for name in _DEFAULTS}
 _BOOLEAN: Final = "on|off|true|false|yes|no|1|0"
 _DURATION: Final = r"([0-9]{1,10}) ?(ms|s|min|h|d)?"
@@ -30,7 +32,7 @@ _VARIABLE: Final = {
     "client_min_messages": "debug[1-5]?|log|info|notice|warning|error",
     "extra_float_digits": "[123]",
     "search_path": rf'(.*, *)?"?{SCHEMA}"?( *,.*)?',
-    **dict.fromkeys(("default_transaction_read_only", "transaction_read_only", "jit"), _BOOLEAN),
+    **dict.fromkeys(("default_transaction_read_only", "transaction_read_only", "jit", STRICT), _BOOLEAN),
     **dict.fromkeys(("statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout"), _DURATION),
 }
 """The settings that can change, with the values under which the listener behaves as PostgreSQL would."""
@@ -53,13 +55,13 @@ class _Savepoint(NamedTuple):
 class SessionState:
     """The mappings of values are replaced and never changed, so that savepoints can share them."""
 
-    def __init__(self, user: str) -> None:
+    def __init__(self, user: str, *, is_strict: bool = False) -> None:
         self.is_failed = False
         self.process_id = 0
         self._user = user
-        self._initial: Mapping[str, str] = _DEFAULTS
-        self._committed: Mapping[str, str] = _DEFAULTS
-        self._values: Mapping[str, str] = _DEFAULTS
+        self._ignored_zone = ""
+        self._initial: Mapping[str, str] = {**_DEFAULTS, STRICT: "on"} if is_strict else _DEFAULTS
+        self._committed = self._values = self._initial
         self._local_values: Mapping[str, str] = {}
         self._savepoints: list[_Savepoint] = []
         """The first one is the start of the transaction."""
@@ -84,6 +86,18 @@ class SessionState:
     def timeout_s(self) -> float | None:
         return self.get_duration_s("statement_timeout")
 
+    def is_on(self, name: str) -> bool:
+        return self.settings[name].lower() in {"on", "true", "yes", "1"}
+
+    def check_time_zone(self) -> None:
+        """Raise PostgresError if a strict client expects its days to begin in another time zone."""
+        if self._ignored_zone and self.is_on(STRICT):
+            raise PostgresError(
+                SqlState.DATA_EXCEPTION,
+                f"{REJECTION} The connection requested the time zone {self._ignored_zone[:100]!r}, but statements run"
+                " in UTC. Connect with UTC or send SET TIME ZONE 'UTC', and convert times with AT TIME ZONE.",
+            )
+
     def get_duration_s(self, name: str) -> float | None:
         """Return the value of a timeout, or None if it is off."""
         found = re.fullmatch(_DURATION, self.settings[name].lower())
@@ -105,6 +119,8 @@ class SessionState:
                 # Drivers send these from their environment, and follow the values that the server reports.
                 if name.lower() not in {"timezone", "client_encoding", "datestyle"}:
                     raise
+                if name.lower() == "timezone":
+                    self._ignored_zone = value
                 if value.upper() != "SQL_ASCII":
                     notices.append(str(error))
         self._initial = self._committed = self._values
@@ -119,6 +135,8 @@ class SessionState:
         if (known := self.find_name(name)) is None:
             raise PostgresError(SqlState.UNKNOWN_SETTING, f"There is no setting {name!r}. SHOW ALL lists the settings.")
         value = self._initial[known] if value is None else _check_value(known, value)
+        if known == "TimeZone":
+            self._ignored_zone = ""
         if not is_local:
             self._values = {**self._values, known: value}
             self._local_values = {one: other for one, other in self._local_values.items() if one != known}
@@ -161,7 +179,7 @@ class SessionState:
     def check_may_change(self, action: str) -> None:
         """Raise PostgresError unless the session allows a change that cannot be rolled back."""
         for name in ("default_transaction_read_only", "transaction_read_only"):
-            if self.settings[name].lower() in {"on", "true", "yes", "1"}:
+            if self.is_on(name):
                 raise PostgresError(SqlState.READ_ONLY, f"{action} cannot run while {name} is on. Set it to off.")
         if self.is_in_transaction:
             raise PostgresError(

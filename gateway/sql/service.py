@@ -78,7 +78,7 @@ from .result_schema import (
 )
 from .sandboxes import Sandboxes
 from .shadowed_keys import check_statement
-from .statement import NoTableError, Path, Statement, analyze_statement, is_listing
+from .statement import NoTableError, Path, Statement, analyze_statement, is_description, is_listing
 from .syntax_tree import Json, get_text, walk
 from .table_names import LATEST_SUFFIX, TableResolver
 from .tables import COLUMNS, TopicTable, deduplicate_names
@@ -497,10 +497,15 @@ class SqlService:
             started = await executor.run(start)
         if fields is not None:
             warnings += await executor.run(lambda _: fields.finish_start(warnings, is_complete=started.first.is_last))
+        if warnings and is_description(statement):
+            warnings[:] = [one.to_advice() for one in warnings]
         meta = _merge_metadata(self._node, [*by_topic.values()], started.pushed_count + len(latest), warnings)
         check_access = partial(self._check_access, requester, topics)
         batches = ResultStream(started, executor, check_access)
-        return BatchedResult(schema=started.schema, batches=batches, meta=meta, check_access=check_access)
+        final = None if fields is None or started.first.is_last else partial(fields.finish_start, (), is_complete=True)
+        return BatchedResult(
+            schema=started.schema, batches=batches, meta=meta, check_access=check_access, list_final_warnings=final
+        )
 
     def _check_access(self, requester: Requester | None, topics: Sequence[str]) -> None:
         """Raise ForbiddenError unless the requester may read all of these topics."""

@@ -97,6 +97,16 @@ class Statement:
     """The names in `tables` that stand for only the last record of each key of their topic."""
 
 
+def is_description(statement: Statement) -> bool:
+    """Return whether a statement only explains or describes, so that its result has no value of a table."""
+
+    def count_tables(tree: Json) -> int:
+        return sum(node.get("type") == "BASE_TABLE" for node in walk(tree))
+
+    described = [count_tables(node) for node in walk(statement.tree) if node.get("show_type") == "DESCRIBE"]
+    return bool(statement.explain_prefix) or count_tables(statement.tree) in described
+
+
 def is_listing(topic: str) -> bool:
     """Return whether a value of `Statement.tables` is a table that describes the topics."""
     return topic in LISTINGS or topic.startswith(MARK)

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+import msgspec
 import numpy as np
 
 from ..decoding.decode_failures import NEEDS_LINE_FORMAT
@@ -192,7 +193,9 @@ class _Inspector:
                 problem, advice = "sparse", "If the field is optional, nothing is wrong."
             elif len(self._sample) < CONCLUSIVE_RECORDS_MIN:
                 problem = "sparse"
-        return self._make_warning(problem, name, [name], faults.missing, row, cause, advice)
+        warning = self._make_warning(problem, name, [name], faults.missing, row, cause, advice)
+        # Null is the right value of a field that the records do not have under any name.
+        return msgspec.structs.replace(warning, affects_result=cause.kind not in {CauseKind.ABSENT, CauseKind.NULL})
 
     def _diagnose(self, name: str, is_faulty: BoolArray, *, has_values: bool) -> tuple[int, Cause]:
         field, rows = self._schema.field(name), _spread(is_faulty, self._example_count)

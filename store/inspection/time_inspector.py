@@ -172,8 +172,12 @@ class TimeInspector:
 
 
 def omit_mistimed(warnings: Iterable[TopicWarning]) -> list[TopicWarning]:
-    """Omit the warning about records from before the time setting, for a query that does not use their timestamps."""
-    return [one for one in warnings if one.problem != "event_time" or not one.cause.startswith(_MISTIMED)]
+    """Omit the warning about records from before the time setting, for a query that does not use their timestamps.
+
+    The other warnings about the event time become advice.
+    """
+    kept = [one for one in warnings if one.problem != "event_time" or not one.cause.startswith(_MISTIMED)]
+    return [one.to_advice() if one.problem == "event_time" else one for one in kept]
 
 
 def suggest_lateness(times_ms: Int64Array, partitions: Int64Array) -> int:

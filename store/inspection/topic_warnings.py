@@ -46,6 +46,9 @@ class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):
         if self.problem == "sparse":
             msgspec.structs.force_setattr(self, "affects_result", False)
 
+    def to_advice(self) -> "TopicWarning":
+        return msgspec.structs.replace(self, affects_result=False)
+
 
 def select_warnings(warnings: Sequence[TopicWarning], columns: Iterable[str] | None) -> list[TopicWarning]:
     """Return the warnings that concern a query that uses these columns. None stands for all columns.

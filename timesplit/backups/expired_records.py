@@ -36,7 +36,7 @@ def read_batches_from_runs(
             "columns": COLUMNS,
             "format": "arrow",
         }
-        with client.stream(make_path("topics", topic, "events"), query) as response:
+        with client.without_strict_mode().stream(make_path("topics", topic, "events"), query) as response:
             yield from _build_batches(_read_records(response))
         offset = end
 

@@ -152,8 +152,11 @@ class HttpClient:
 
     def for_node(self, node_id: int) -> Self:
         """Return a client whose GET requests are forwarded to a node. This needs data format 8."""
+        return self.with_header("X-Node-Id", str(node_id))
+
+    def with_header(self, name: str, value: str) -> Self:
         client = copy(self)
-        client._headers = {**self._headers, "X-Node-Id": str(node_id)}  # noqa: SLF001 - an instance of this class
+        client._headers = {**self._headers, name: value}  # noqa: SLF001 - an instance of this class
         return client
 
     def request(

@@ -2,8 +2,9 @@
 
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from copy import copy
 from http import HTTPStatus
-from typing import ClassVar, cast
+from typing import ClassVar, Self, cast
 from urllib.parse import quote, unquote
 
 import click
@@ -65,6 +66,12 @@ class NodeClient:
         found = self.request(method, path, query=query, body=body)
         assert isinstance(found, dict), f"{path} returned {type(found)} instead of a JSON object."
         return cast("Row", found)
+
+    def without_strict_mode(self) -> Self:
+        """Return a client that copies records, whatever the warnings about them are."""
+        client = copy(self)
+        client._client = self._client.with_header("X-Strict", "false")  # noqa: SLF001 - an instance of this class
+        return client
 
     def stream(
         self, path: str, query: Mapping[str, str], accept: str = "*/*", *, body: object = None

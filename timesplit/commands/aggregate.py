@@ -10,7 +10,7 @@ from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, Row, get_rows, make_path
 from .connection_options import node_options, topic_argument
 from .consistency_options import consistency_options, warn_if_stale
-from .data_warnings import show_warnings
+from .data_warnings import show_warnings, strict_option
 from .events import fetch_attributes, localize_where
 from .tables import show_json, show_table
 from .time_options import UNITS_PER_MS, parse_time_options
@@ -54,6 +54,7 @@ BUILTIN_COLUMNS = frozenset({*WINDOW, "count", "_unsettled", "_key", "_partition
     help="Include all acknowledged events (now), or only final ones (watermark).",
 )
 @consistency_options
+@strict_option
 @node_options
 def command(
     topic: str,
@@ -63,10 +64,10 @@ def command(
     origin: str | None,
     address: NodeTarget,
     is_json: bool,
-    **query_options: str | None,
+    **query_options: str | bool | None,
 ) -> None:
     """Compute aggregates such as 'count,sum(qty),ohlc(price)' over a time range."""
-    query = {name: value for name, value in query_options.items() if value is not None}
+    query = {name: str(value) for name, value in query_options.items() if value is not None}
     query |= parse_time_options(**{"from": first, "to": end, "origin": origin})
     client = NodeClient(address)
     query |= localize_where(client, topic, query)

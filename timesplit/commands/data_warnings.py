@@ -10,6 +10,13 @@ from .tables import format_table, get_terminal_width
 
 _FIELDS = ("warnings", "sampled", "attributes")
 
+strict_option = click.option(
+    "--strict/--no-strict",
+    default=None,
+    envvar="TIMESPLIT_STRICT_QUERIES",
+    help="Fail if a warning affects the result. Default: the node's setting strict_queries.",
+)
+
 
 def show_warnings(messages: Iterable[str]) -> None:
     """Print warnings on standard error, so that they do not mix with a result."""

@@ -12,7 +12,7 @@ from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, make_path
 from .connection_options import node_options, topic_argument
 from .consistency_options import consistency_options, warn_if_stale
-from .data_warnings import show_warnings
+from .data_warnings import show_warnings, strict_option
 from .follow import Follower, show_json_line, show_line
 from .output_files import FORMATS, formulas_option, make_output_parameters, output_option, write_result
 from .tables import show_table
@@ -70,6 +70,7 @@ DROP_FIRST_WITH_SCHEMA = (*DROP_FIRST, "_value", "_offset", "_partition")
     help="Format of the output file. Default: chosen by its extension, or else jsonl.",
 )
 @formulas_option
+@strict_option
 @node_options
 def command(  # noqa: PLR0913 - one parameter per option that is not just forwarded
     topic: str,

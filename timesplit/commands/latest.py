@@ -6,6 +6,7 @@ from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, make_path
 from .connection_options import node_options, topic_argument
 from .consistency_options import consistency_options
+from .data_warnings import strict_option
 from .events import localize_where, show_events
 from .time_options import parse_time_options
 
@@ -34,6 +35,7 @@ from .time_options import parse_time_options
     help="Include all acknowledged events (now), or only final ones (watermark).",
 )
 @consistency_options
+@strict_option
 @node_options
 def command(
     topic: str,

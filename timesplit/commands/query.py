@@ -9,7 +9,7 @@ import orjson
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient
 from .connection_options import node_options
-from .data_warnings import show_warnings
+from .data_warnings import show_warnings, strict_option
 from .output_files import FORMATS, formulas_option, make_output_parameters, output_option, write_result
 from .tables import show_table
 from .time_options import is_local
@@ -27,13 +27,15 @@ ROWS_SHOWN = 100
     help="Format of the output file. Default: chosen by its extension, or else jsonl.",
 )
 @formulas_option
+@strict_option
 @node_options
-def command(
+def command(  # noqa: PLR0913 - one parameter per option
     statement: str,
     *,
     output: Path | None,
     form: str | None,
     escapes_formulas: bool,
+    strict: bool | None,
     address: NodeTarget,
     is_json: bool,
 ) -> None:
@@ -45,10 +47,11 @@ def command(
         )
     text = sys.stdin.read() if statement == "-" else statement
     client = NodeClient(address)
+    query = {} if strict is None else {"strict": str(strict)}
     if output is not None:
-        write_result(client, "/sql", file_query, output, body={"q": text})
+        write_result(client, "/sql", query | file_query, output, body={"q": text})
         return
-    with client.stream("/sql", {"format": "jsonl"}, body={"q": text}) as response:
+    with client.stream("/sql", {**query, "format": "jsonl"}, body={"q": text}) as response:
         show_warnings(response.warnings)
         if is_json:
             for chunk in response.iter_chunks():

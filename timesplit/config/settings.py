@@ -330,6 +330,9 @@ class Settings:
     query_waiting_max: int = _count(
         64, "queries", 0, 10_000, "Number of HTTP queries admitted beyond query_threads. Further ones get status 429."
     )
+    strict_queries: bool = _flag(
+        default=False, description="Fail a query if a warning affects its result, unless its client chooses otherwise."
+    )
     query_memory_bytes: int = _count(
         256 * MIB,
         "bytes",

@@ -92,7 +92,7 @@ class DatabaseNode(Protocol):
     def aggregate(self, topic: str, params: QueryParams) -> "pa.Table": ...
     def latest(self, topic: str, params: QueryParams) -> "pa.Table": ...
 
-    def sql(self, statement: str, parameters: Parameters) -> "pa.Table": ...
+    def sql(self, statement: str, parameters: Parameters, params: QueryParams) -> "pa.Table": ...
     def watermark(self, topic: str) -> WatermarkDescription: ...
     def splits(self, topic: str) -> list[SplitDescription]: ...
     def seal(self, topic: str, params: QueryParams) -> SplitDescription | None: ...
@@ -103,6 +103,9 @@ class Database:
     """The topics and events of a node, as returned by `timesplit.open` and `timesplit.connect`.
 
     Call `close` when you are done, or use the database in a `with` statement.
+
+    With `strict=True`, a query raises UnreliableResultError instead of a DataWarning that affects its result. The
+    default is that of `connect`, or else the node's setting `strict_queries`.
     """
 
     def __init__(self, node: DatabaseNode) -> None:
@@ -344,6 +347,7 @@ class Database:
         complete: str = "now",
         consistency: str = "linearizable",
         native_types: bool = False,
+        strict: bool | None = None,
     ) -> "pa.Table":
         """Return the events with start <= timestamp < end as an Arrow table.
 
@@ -368,6 +372,7 @@ class Database:
             limit=limit,
             complete=complete,
             consistency=consistency,
+            strict=strict,
         )
         with suggest_attributes(topic):
             found = issue_warnings(self._node.events(_check_topic_name(topic), params))
@@ -391,6 +396,7 @@ class Database:
         complete: str = "now",
         consistency: str = "linearizable",
         native_types: bool = False,
+        strict: bool | None = None,
     ) -> "pa.Table":
         """Compute aggregates such as "count,sum(qty),ohlc(price)", with one row per window and group.
 
@@ -414,6 +420,7 @@ class Database:
             fill=fill,
             complete=complete,
             consistency=consistency,
+            strict=strict,
         )
         with suggest_attributes(topic):
             found = issue_warnings(self._node.aggregate(_check_topic_name(topic), params))
@@ -434,6 +441,7 @@ class Database:
         limit: int | None = None,
         complete: str = "now",
         native_types: bool = False,
+        strict: bool | None = None,
     ) -> "pa.Table":
         """Return the newest event for each value of `by` as of the time `at`, newest first.
 
@@ -447,7 +455,7 @@ class Database:
         stored = None if names is None else to_stored_names(names)
         times = _format_range(start, None) | {"at": None if at is None else format_time_argument("at", at)}
         params = _make_params(
-            times, by=by, where=where, key=key, find=find, columns=stored, limit=limit, complete=complete
+            times, by=by, where=where, key=key, find=find, columns=stored, limit=limit, complete=complete, strict=strict
         )
         with suggest_attributes(topic):
             found = issue_warnings(self._node.latest(_check_topic_name(topic), params))
@@ -461,6 +469,7 @@ class Database:
         *,
         tables: Mapping[str, Frame | ArrowSource] | None = None,
         native_types: bool = False,
+        strict: bool | None = None,
     ) -> "pa.Table":
         """Run a SELECT statement in DuckDB's SQL dialect, in which each topic is a table.
 
@@ -475,8 +484,9 @@ class Database:
         is not installed.
         """
         statement = add_local_tables(statement, tables) if tables else statement
+        params = _make_params({}, strict=strict)
         with suggest_local_tables():
-            found = issue_warnings(self._node.sql(statement, normalize_parameters(parameters)))
+            found = issue_warnings(self._node.sql(statement, normalize_parameters(parameters), params))
         return cast_integers(found) if native_types else found
 
     def watermark(self, topic: str) -> WatermarkDescription:

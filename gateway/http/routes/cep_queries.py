@@ -35,11 +35,11 @@ from ..parameters import (
 from ..problems import HttpError, problem_response
 from ..request_access import get_request_access
 from ..response_models import RowsAnswer
-from ..result_formats import ResultFormat, Rows, negotiate_format
+from ..result_formats import ResultFormat, Rows, negotiate_format, wants_strict
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, cancel_on_disconnect, start_response
 
-QUERIES_NAMES: Final = frozenset(("format", "formulas", "limit", "complete", "consistency", "as_of"))
+QUERIES_NAMES: Final = frozenset(("format", "formulas", "limit", "complete", "consistency", "as_of", "strict"))
 T = TypeVar("T")
 
 
@@ -112,6 +112,7 @@ class CepQueryEndpoint:
         read_parameters(request.query_params, QUERIES_NAMES)
         form, parameters = negotiate_format(request, ResultFormat.JSONL), request.query_params
         consistency, limit = parse_consistency(parameters), parse_limit(parameters)
+        is_strict = wants_strict(request, self._settings)
         complete = parse_complete(parameters)
         body = await self._admission.read_json(request, QueryWanted)
         topics = _parse_topics(body)
@@ -133,7 +134,7 @@ class CepQueryEndpoint:
 
         async def respond() -> Response:
             result = await history.query(topics, query, selection, by=by, name=body.name, consistency=consistency)
-            rows = Rows(schema=result.schema, batches=result.batches, meta=result.meta)
+            rows = Rows(schema=result.schema, batches=result.batches, meta=result.meta, is_strict=is_strict)
             return await start_response(request, form, rows, self._in_thread, resources)
 
         try:

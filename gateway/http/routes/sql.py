@@ -22,6 +22,7 @@ from ...materialized.service import MaterializedViews
 from ...materialized.statements import ViewStatement, parse_view_statement
 from ...sql.errors import SqlMissingError
 from ...sql.service import Parameters, SqlService
+from ...strict_mode import make_strict
 from ..admission import Admission
 from ..api_route import ROW_MEDIA_TYPES, ApiRoute
 from ..authorization import get_requester
@@ -29,7 +30,7 @@ from ..metrics import HttpMetrics
 from ..parameters import read_parameters
 from ..problems import HttpError, problem_response
 from ..response_models import RowsAnswer
-from ..result_formats import ResultFormat, Rows, negotiate_format
+from ..result_formats import ResultFormat, Rows, negotiate_format, wants_strict
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, cancel_on_disconnect, start_response
 
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 STATEMENT_BYTES_MAX: Final = 1 << 20
-SQL_NAMES: Final = frozenset(("q", "format", "formulas"))
+SQL_NAMES: Final = frozenset(("q", "format", "formulas", "strict"))
 T = TypeVar("T")
 
 
@@ -109,6 +110,7 @@ class SqlEndpoint:
         if (sql_service := self._sql_service) is None:
             return problem_response(501, "NOT_IMPLEMENTED", "SQL is not available on this node.")
         form = negotiate_format(request, ResultFormat.JSON)
+        is_strict = wants_strict(request, self._settings)
         text, parameters = await self._read_statement(request)
         # A GET changes nothing. The SQL service rejects these statements, and says where they work.
         change = parse_view_statement(text, has_parameters=bool(parameters)) if request.method == "POST" else None
@@ -119,7 +121,10 @@ class SqlEndpoint:
 
         async def respond() -> Response:
             found = await sql_service.query(text, parameters, requester)
-            rows = Rows(schema=found.schema, batches=found.batches, meta=found.meta, is_usually_small=True)
+            found = await make_strict(found) if is_strict else found
+            rows = Rows(
+                schema=found.schema, batches=found.batches, meta=found.meta, is_usually_small=True, is_strict=is_strict
+            )
             return await start_response(request, form, rows, self._in_thread, resources)
 
         try:

@@ -40,7 +40,7 @@ from ..parameters import (
 from ..problems import HttpError
 from ..request_access import get_request_access
 from ..response_models import OffsetsAnswer, RowsAnswer, SplitAnswer, SplitsAnswer, WatermarkAnswer
-from ..result_formats import ResultFormat, Rows, meta_json, negotiate_format, result_headers
+from ..result_formats import ResultFormat, Rows, meta_json, negotiate_format, result_headers, wants_strict
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, start_response
 
@@ -71,7 +71,7 @@ class StreamEndpoints:
         self._now_ms = now_ms
         self._is_stopping = is_stopping
         self._limiter = anyio.CapacityLimiter(settings.query_threads)
-        self._follow_responder = FollowResponder(admission, metrics, is_stopping, self._in_thread)
+        self._follow_responder = FollowResponder(admission, settings, metrics, is_stopping, self._in_thread)
 
     @ApiRoute(
         "GET /topics/{topic}/events",
@@ -256,13 +256,14 @@ class StreamEndpoints:
         self, request: Request, default: ResultFormat, run_query: Callable[[], Awaitable[Rows]]
     ) -> Response:
         form = negotiate_format(request, default)
+        is_strict = wants_strict(request, self._settings)
         resources = ResponseResources(self._admission.admit_query(), self._metrics, self._settings.stall_deadline_s)
         ticket = get_ticket()
 
         async def respond() -> Response:
             ticket.watch_erasures([request.path_params["topic"]])
             rows = await run_query()
-            rows = replace(rows, batches=GuardedBatches(rows.batches, ticket))
+            rows = replace(rows, batches=GuardedBatches(rows.batches, ticket), is_strict=is_strict)
             return await start_response(request, form, rows, self._in_thread, resources)
 
         try:

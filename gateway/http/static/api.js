@@ -5,8 +5,11 @@ import { ApiError, sendRequest } from "./transport.js";
 const API = "/api/v1";
 const CALLS_MAX = 12;
 
-/** X-Requested-With makes the node omit its Basic challenge, so that the browser opens no login dialog of its own. */
-const REQUEST_HEADERS = { Accept: "application/json", "X-Requested-With": "page" };
+/**
+ * X-Requested-With makes the node omit its Basic challenge, so that the browser opens no login dialog of its own.
+ * The console is never strict, because it shows warnings, and users inspect faulty records with it.
+ */
+const REQUEST_HEADERS = { Accept: "application/json", "X-Requested-With": "page", "X-Strict": "false" };
 
 export class LoginRequiredError extends Error {}
 export class NetworkError extends Error {}

@@ -24,7 +24,7 @@ export class Tail {
     // A proxy rejects the URL for a topic with very many partitions, so the tail starts again instead of resuming.
     if (this.#last.length > POSITION_LENGTH_MAX) [this.#last, this.#pending, this.rows] = ["", [], []];
     const since = this.#last ? { after: this.#last } : { from: "now-1m" };
-    const source = this.#source = new EventSource(`${this.#path}?${new URLSearchParams({ follow: true, ...since, ...this.#params })}`);
+    const source = this.#source = new EventSource(`${this.#path}?${new URLSearchParams({ follow: true, strict: false, ...since, ...this.#params })}`);
     source.onopen = () => this.#onConnectionChange(false);
     source.onerror = () => {
       // Browsers reconnect automatically, but not after an error response, such as that of a node that is starting.

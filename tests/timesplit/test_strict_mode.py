@@ -1,0 +1,220 @@
+"""Strict mode through every interface. `test_messy_events.py` turns it on in the clients instead of the node."""
+
+import json
+import urllib.error
+import urllib.request
+from http.client import IncompleteRead
+
+import adbc_driver_flightsql.dbapi as adbc
+import asyncpg
+import msgspec
+import psycopg
+import pytest
+
+import timesplit
+from gateway.sql.fields import resolver
+from gateway.sql.fields.search import Limit
+from gateway.strict_mode import REJECTION, check_metadata
+from sharding.api.consistency import Freshness
+from sharding.api.streams import ResultMetadata
+from store.inspection.topic_warnings import TopicWarning
+from tests.support.polling import wait_until
+from tests.support.server_cluster import ProcessCluster
+from tests.support.server_process import NodeProcess
+from tests.support.sql_clients import LISTENERS, REJECTIONS, connect_clients, get_address, run_command
+from timesplit import Record, Settings
+from timesplit.errors import DataWarning, UnreliableResultError
+
+T0 = 1_767_605_400_000
+SCHEMA = {"qty": "long", "rare": "long", "absent": "long"}
+VALUES = [{"qty": 1, "rare": 7}, {"qty": 2.5}, *[{"qty": 0}] * 10]
+STRICT = {"TIMESPLIT_STRICT_QUERIES": "true"}
+SUM = "SELECT sum(qty) AS qty FROM sales"
+
+pytestmark = [pytest.mark.clients, pytest.mark.filterwarnings("ignore::timesplit.errors.DataWarning")]
+
+
+def fill(database, name, **options):
+    database.create_topic(name, schema=SCHEMA, **options)
+    database.insert(name, [Record(value=one, timestamp=T0 + at) for at, one in enumerate(VALUES)])
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    node = NodeProcess(tmp_path_factory.mktemp("strict") / "data", *LISTENERS, environment=STRICT).start()
+    try:
+        fill(timesplit.connect(node.http), "sales")
+        yield node
+    finally:
+        node.stop()
+
+
+def test_every_client_of_a_strict_node_gets_an_error_but_not_for_advice(node):
+    with connect_clients(node, strict=None) as clients:
+        for query in clients.values():
+            with pytest.raises(REJECTIONS, match=f"{REJECTION}.*qty=double"):
+                query(SUM)
+            assert query("SELECT sum(rare), count(absent) FROM sales") == [(7, 0)]
+            assert query(f"{SUM} WHERE _ts <= epoch_ms({T0})") == [(1,)]
+
+
+def test_every_client_can_turn_it_off(node):
+    with connect_clients(node, strict=False) as clients:
+        assert [query(SUM) for query in clients.values()] == [[(1,)]] * len(clients)
+
+
+@pytest.mark.parametrize("text", [f"EXPLAIN {SUM}", "DESCRIBE sales"])
+def test_a_statement_that_returns_no_values_is_not_rejected(node, text):
+    assert timesplit.connect(node.http).sql(text).num_columns
+
+
+@pytest.mark.parametrize("words", [["events"], ["aggregate", "sum(qty)"], ["latest", "--by", "qty"]])
+def test_the_other_queries_have_the_switch(node, words):
+    with pytest.raises(RuntimeError, match="UNRELIABLE_RESULT"):
+        run_command(node, words[0], "sales", *words[1:])
+    assert run_command(node, words[0], "sales", *words[1:], "--no-strict")
+
+
+def test_a_pattern_query_is_rejected(node):
+    body = {"topic": "sales", "pattern": [{"step": "large", "where": "qty > 1"}], "within": "1s"}
+    with pytest.raises(RuntimeError, match=r"400.*UNRELIABLE_RESULT"):
+        node.post_json("/api/v1/queries", body)
+    with pytest.raises(RuntimeError, match=r"400.*true or false"):
+        node.post_json("/api/v1/queries?strict=maybe", body)
+
+
+def test_each_warning_says_whether_it_affects_the_result(node):
+    text, expected = "SELECT sum(qty), sum(rare) FROM sales", {"qty": True, "rare": False}
+    request = urllib.request.Request(f"http://{node.http}/api/v1/sql", text.encode(), {"X-Strict": "false"})
+    with urllib.request.urlopen(request, timeout=60) as response:
+        found = json.load(response)["meta"]["warnings"]
+    assert {one["attribute"]: one["affects_result"] for one in found} == expected
+    uri, options = f"grpc://{get_address(node, 'flight')}", {"adbc.flight.sql.rpc.call_header.strict": "false"}
+    with adbc.connect(uri, options, autocommit=True) as connection, connection.cursor() as cursor:
+        for statement, values in (text, None), (f"{text} HAVING count(*) > ?", [100]):
+            cursor.execute(statement, values)
+            assert json.loads(cursor.fetch_arrow_table().schema.metadata[b"warnings"]) == found
+        [partition], _ = cursor.adbc_execute_partitions(SUM)
+        cursor.adbc_read_partition(partition)
+        assert cursor.fetchall() == [(1,)]
+    with psycopg.connect(f"postgresql://al@{get_address(node, 'postgres')}") as connection:
+        details = []
+        connection.add_notice_handler(lambda one: details.append(one.message_detail))
+        connection.execute("SET LOCAL timesplit.strict = off")
+        connection.execute(text)
+        assert ["not" not in one for one in details] == [one["affects_result"] for one in found]
+        connection.commit()
+        assert connection.execute("SHOW timesplit.strict").fetchall() == [("on",)]
+        with pytest.raises(psycopg.DataError):
+            connection.execute(f"DECLARE rows CURSOR FOR {SUM}")
+
+
+async def test_a_time_zone_is_not_ignored(node):
+    uri = f"postgresql://al@{get_address(node, 'postgres')}/db?options=-cTimeZone%3DAsia/Tokyo"
+    connection = await asyncpg.connect(uri)
+    try:
+        with pytest.raises(asyncpg.DataError, match=r"Asia/Tokyo.*SET TIME ZONE 'UTC'"):
+            await connection.fetchval("SELECT max(hour(_ts)) FROM sales")
+        await connection.execute("SET TIME ZONE 'UTC'")
+        assert await connection.fetchval("SELECT max(hour(_ts)) FROM sales") == 9
+    finally:
+        await connection.close()
+
+
+@pytest.mark.parametrize("row", [0, 99_999])
+def test_infinity_fails_json_wherever_it_is_in_the_stream(node, row):
+    text = f"SELECT 1 / (range - {row}) AS ratio FROM range(100000)"
+    with pytest.raises(RuntimeError, match=r"UNRELIABLE_RESULT.*ratio"):
+        run_command(node, "query", text, "--json")
+    assert len(timesplit.connect(node.http).sql(text)) == 100_000
+
+
+def test_a_follower_stops_before_a_faulty_event_and_not_for_an_older_one(node):
+    fill(database := timesplit.connect(node.http), "followed")
+    url = f"http://{node.http}/api/v1/topics/followed/events?follow=true&columns=qty"
+    with urllib.request.urlopen(f"{url}&from={T0 + 100}", timeout=60) as response:
+        database.insert("followed", {"qty": 3})
+        assert json.loads(response.readline()) == {"qty": 3}
+        database.insert("followed", {"qty": 3.5})
+        with pytest.raises(IncompleteRead) as aborted:
+            response.read()
+        assert not aborted.value.partial.strip()
+    with pytest.raises(urllib.error.HTTPError, match="400") as rejected:
+        urllib.request.urlopen(f"{url}&after={response.headers['X-As-Of']}", timeout=60)
+    rejected.value.close()
+
+
+def test_an_unusable_event_time_affects_only_statements_that_use_it(node):
+    fill(database := timesplit.connect(node.http), "untimed", configs={"event.time.path": "at"})
+    with pytest.warns(DataWarning, match="event time"):
+        assert database.sql("SELECT count(*) AS n FROM untimed").to_pylist() == [{"n": 12}]
+    with pytest.raises(UnreliableResultError, match="event time"):
+        database.sql("SELECT max(_ts) FROM untimed")
+
+
+def test_a_materialized_view_keeps_running_and_its_readers_get_the_error(node):
+    fill(database := timesplit.connect(node.http), "source")
+    database.seal("source", watermark=T0 + 3_600_000)
+    select = "SELECT time_bucket(INTERVAL 1 minute, _ts) AS minute, sum(qty)::BIGINT AS qty FROM source GROUP BY 1"
+    database.sql(f"CREATE MATERIALIZED VIEW totals AS {select}")
+    wait_until(lambda: database.sql("SELECT qty FROM totals", strict=False).to_pylist() == [{"qty": 1}])
+    with pytest.raises(UnreliableResultError, match="totals"):
+        database.sql("SELECT qty FROM totals")
+
+
+def test_an_embedded_database_names_a_call_that_repairs_it(tmp_path):
+    with timesplit.open(tmp_path, settings=Settings(strict_queries=True)) as database:
+        fill(database, "sales")
+        for method, arguments in [
+            (database.events, ["sales"]),
+            (database.latest, ["sales", "qty"]),
+            (database.aggregate, ["sales", "sum(qty)"]),
+            (database.sql, [SUM]),
+        ]:
+            with pytest.raises(UnreliableResultError, match=r"alter_topic\('sales', schema={'qty': 'double'}\)"):
+                method(*arguments)
+            assert method(*arguments, strict=False)
+        database.alter_topic("sales", schema={"qty": "double"})
+        assert database.sql(SUM).to_pylist() == [{"qty": 3.5}]
+
+
+def test_a_fault_that_is_found_after_the_first_rows_fails_the_result(tmp_path, monkeypatch):
+    monkeypatch.setattr(resolver, "SEARCHED", Limit(1, 1))
+    text = "SELECT range FROM range(3000000) UNION ALL SELECT qty FROM long"
+    with timesplit.open(tmp_path) as database:
+        database.create_topic("long")
+        database.insert("long", [{"qty": 1}, Record(value=b"\xff"), {"qty": 1}])
+        with pytest.raises(UnreliableResultError, match="unreadable"):
+            database.sql(text, strict=True)
+
+
+@pytest.mark.evidence
+def test_a_node_without_a_replica_applies_the_switch(tmp_path):
+    cluster = ProcessCluster(tmp_path, *LISTENERS, count=4).start()
+    try:
+        fill(timesplit.connect(cluster.nodes[1].http), "sales")
+        for node in cluster.running:
+            wait_until(timesplit.connect(node.http).topics)
+            with connect_clients(node, strict=True) as clients:
+                for query in clients.values():
+                    with pytest.raises(REJECTIONS, match="qty=double"):
+                        query(SUM)
+                    assert query("SELECT sum(rare), count(absent) FROM sales") == [(7, 0)]
+    finally:
+        cluster.stop()
+
+
+@pytest.mark.parametrize("gap", ["missing_schemas", "missing_partitions", "incomplete_splits"])
+def test_unavailable_data_is_an_error(gap):
+    counts = {"live_splits": 0, "historic_splits": 0, "served_by": 1}
+    with pytest.raises(UnreliableResultError, match="17"):
+        check_metadata(ResultMetadata(as_of="", watermark_ms=0, plan={}, freshness=Freshness(**{gap: [17]}), **counts))
+
+
+@pytest.mark.parametrize(("problem", "affects_result"), [("sparse", False), ("mistyped", True)])
+def test_a_warning_from_a_node_of_the_last_release_gets_the_flag(problem, affects_result):
+    sent = dict.fromkeys(("topic", "cause", "message"), "") | dict.fromkeys(
+        ("count", "total", "partition", "offset"), 0
+    )
+    found = msgspec.msgpack.decode(msgspec.msgpack.encode({**sent, "problem": problem}), type=TopicWarning)
+    assert found.affects_result is affects_result
