@@ -36,7 +36,14 @@ from store.model.dictionaries import DICTIONARY_SIZE_MAX, encode_spans, make_tab
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.ticks import Tick, no_tick
-from store.records.batches import INFLATED_BYTES_MAX, BatchHeader, RecordPositions, locate_batches, read_payload
+from store.records.batches import (
+    CODEC_MASK,
+    INFLATED_BYTES_MAX,
+    BatchHeader,
+    RecordPositions,
+    locate_batches,
+    read_payload,
+)
 from store.records.erasures import Erasure, erasure_end_offset
 from store.records.picker import PartsReader
 from store.records.tables import Headers, RecordTable
@@ -125,11 +132,11 @@ Chunk = Sequence[tuple[memoryview | None, BatchHeader]] | RecordPositions
 """Batches with their headers, or their records. A batch is None if it has no events (a marker or an aborted batch)."""
 
 
-def _measure_chunk(chunk: Chunk) -> tuple[int, int]:
-    """Return the number of records and their stored size."""
+def bound_inflated_bytes(chunk: Chunk) -> int:
+    """Return about the most bytes that one call of `LivePartition.decode` reads from a chunk."""
     if isinstance(chunk, RecordPositions):
-        return len(chunk.offsets), len(chunk.payload)
-    return sum(header.record_count for _, header in chunk), sum(header.length_bytes for _, header in chunk)
+        return len(chunk.payload)
+    return sum(DECOMPRESSED_BYTES_MAX if header.attributes & CODEC_MASK else header.length_bytes for _, header in chunk)
 
 
 class LivePartition:
@@ -221,10 +228,12 @@ class LivePartition:
 
     def try_decode_inline(self, chunk: Chunk) -> DecodedEvents | None:
         """Decode a small chunk on the event loop, or return None if that would take too long."""
-        count, size_bytes = _measure_chunk(chunk)
-        if count > INLINE_RECORDS_MAX or size_bytes > INLINE_BYTES_MAX:
-            return None
-        return self._try_decode(chunk, INLINE_BYTES_MAX)
+        if isinstance(chunk, RecordPositions):  # Its reader has limited its size, and has done half of the work.
+            is_small = len(chunk.offsets) <= INLINE_RECORDS_MAX
+        else:
+            is_small = sum(header.record_count for _, header in chunk) <= INLINE_RECORDS_MAX
+            is_small &= sum(header.length_bytes for _, header in chunk) <= INLINE_BYTES_MAX
+        return self._try_decode(chunk, INLINE_BYTES_MAX) if is_small else None
 
     def _try_decode(self, chunk: Chunk, inflated_bytes_max: int) -> DecodedEvents | None:
         if (found := _locate_chunk(chunk, inflated_bytes_max)) is None:
@@ -461,6 +470,11 @@ class LiveTopic:
     @property
     def tick_bytes(self) -> int:
         return 0 if self._emission is None else self._emission.size_bytes
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a query waits for a partition that is due."""
+        return any(self.partitions[number].is_awaited for number in self._due)
 
     @property
     def backlog(self) -> int:

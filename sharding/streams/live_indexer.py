@@ -18,12 +18,11 @@ import anyio.to_thread
 
 from raft.observers import Observers
 from store.index.tick_emission import Ledger
-from store.records.batches import RecordPositions
 
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardingError, UnknownTopicIdError
 from ..shards.partition_log import DecodedBatchCache, PartitionLog
 from ..shards.shard import Shard
-from .live_index import CHUNK_BYTES, Chunk, DecodedEvents, LivePartition, LiveTopic, PartitionReader
+from .live_index import Chunk, DecodedEvents, LivePartition, LiveTopic, PartitionReader, bound_inflated_bytes
 from .local_topics import LocalTopic, LocalTopics
 from .views.visible_ticks import VisibleTicks
 
@@ -32,6 +31,10 @@ SLICE_MS = 2
 AWAITED_SLICE_MS = 8
 # While queries of further topics wait, a slice is as long as the rest of the last iteration, up to this limit.
 QUEUED_SLICE_MS_MAX = 40
+# Otherwise it is this share of that, because producers can keep the loop busy at any rate.
+BACKGROUND_SHARE = 0.25
+# One call of a thread takes no further chunk after this many decompressed bytes.
+JOINT_BYTES_MAX = 4 << 20
 # A failed index is rebuilt after this delay, which doubles with each further failure.
 REBUILD_PAUSE_S = 1.0
 REBUILD_PAUSE_MAX_S = 60.0
@@ -271,6 +274,8 @@ class LiveIndexer:
                         self._awaited.pop(topic, None)
                         if self._live.get(topic.topic_id) is topic and topic.topic_id not in self._paused:
                             await self._feed(topic, AWAITED_SLICE_MS if queue is self._awaited else SLICE_MS)
+                            if topic.is_awaited:
+                                self._on_wait(topic)
                         self.on_resized(topic.topic_id)
             self._wake = anyio.Event()
             await self._wake.wait()
@@ -318,11 +323,10 @@ class LiveIndexer:
                     await self._insert(topic, partition, chunk, events)
                 else:
                     large[partition] = chunk
-                    # Other chunks may be compressed, so only one of them is decoded at a time.
-                    large_bytes += len(chunk.payload) if isinstance(chunk, RecordPositions) else CHUNK_BYTES
+                    large_bytes += bound_inflated_bytes(chunk)
             if partition not in large:
                 topic.finish_chunk(partition)
-            elif large_bytes >= CHUNK_BYTES:
+            elif large_bytes >= JOINT_BYTES_MAX:
                 await self._index_in_thread(topic, large, slice_ms)
                 large, large_bytes = {}, 0
             await self._yield_if_due(slice_ms)
@@ -349,7 +353,7 @@ class LiveIndexer:
 
     async def _yield_if_due(self, slice_ms: int) -> None:
         """Yield to the event loop if the time slice is used up."""
-        queued_ms = min(self._yielded_ms, QUEUED_SLICE_MS_MAX) if self._awaited else 0
+        queued_ms = min(self._yielded_ms, QUEUED_SLICE_MS_MAX) * (1 if self._awaited else BACKGROUND_SHARE)
         if ((now_s := self._monotonic()) - self._slice_start_s) * 1000 >= max(slice_ms, queued_ms):
             await anyio.lowlevel.checkpoint()
             self._slice_start_s = self._monotonic()

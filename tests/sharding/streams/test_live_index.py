@@ -283,6 +283,19 @@ async def test_indexing_a_record_does_not_touch_other_partitions() -> None:
     assert touched == {partitions[7].log}
 
 
+async def test_the_large_chunks_of_a_topic_share_one_call_of_a_thread() -> None:
+    node = StreamNode(MemoryDisk())
+    node.add_topic(schema='{"n": "long"}')
+    await node.open_splits()
+    for partition in range(2):
+        await node.append(partition, range(600 + partition))
+    topic = live_topic(node, no_tick(2))
+    with patch.object(anyio.to_thread, "run_sync", wraps=anyio.to_thread.run_sync) as run_sync:
+        async with indexing(topic):
+            await until(lambda: not topic.lag)
+    assert (run_sync.call_count, [one.event_count for one in topic.partitions]) == (1, [600, 601])
+
+
 @asynccontextmanager
 async def deferring(monkeypatch):
     """A node, its index and the indexer, with two deferred records in partition 1 and no timer that ends the wait."""
@@ -369,7 +382,9 @@ async def test_a_condition_on_the_key_reads_no_record(monkeypatch) -> None:
             assert sum(map(len, scan_events(plan, query))) == count
 
 
-@pytest.mark.parametrize(("is_awaited", "other_ms", "slice_ms"), [(False, 20, 3), (True, 20, 21), (True, 500, 42)])
+@pytest.mark.parametrize(
+    ("is_awaited", "other_ms", "slice_ms"), [(False, 0, 3), (False, 20, 6), (True, 20, 21), (True, 500, 42)]
+)
 async def test_queued_queries_get_as_much_time_as_other_work_up_to_a_limit(is_awaited, other_ms, slice_ms) -> None:
     spent_ms = []
 
