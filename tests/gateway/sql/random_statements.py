@@ -95,6 +95,16 @@ SEQUENCES = (
     "count(*) OVER (ORDER BY _ts ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING EXCLUDE GROUP)",
 )
 """Window functions. For the last ones, events with the same time must remain peers."""
+JOIN_KINDS = ("", "", "", "LEFT", "RIGHT", "FULL", "FULL", "SEMI", "ANTI", "ASOF", "ASOF LEFT")
+JOIN_INPUTS = (
+    *["{}"] * 6,
+    "(FROM {} WHERE flag)",
+    "(SELECT _offset, n, _ts, _partition, x FROM {} WHERE n % 3 > 0)",
+    "(SELECT * RENAME (n AS x, x AS n) FROM {} WHERE host > 'h2')",
+    "(SELECT * EXCLUDE (word) REPLACE (-n AS n) FROM {})",
+    "(FROM (SELECT _ts, _partition, _offset, x, n FROM {}) AS r(_ts, _partition, _offset, n, x))",
+    "(FROM {0} WHERE n > 9 UNION ALL FROM {0} WHERE n < 3)",
+)
 
 
 class Statement(NamedTuple):
@@ -152,10 +162,10 @@ class StatementGenerator:
         self._extra = ("extra", "extra") if has_extra else ()
         self._columns = ("_ts", "_partition", "_offset", "_key", *SCHEMA, *self._extra[:1])
 
-    def generate(self, *, is_join: bool = False) -> Statement:
+    def generate(self, *, is_join: bool = False, is_chain: bool = False) -> Statement:
         kinds = (self._aggregate,) * 5 + (self._shadowing, self._rows, self._rows, self._latest, self._distinct)
         kinds += (self._sequence,)
-        text, ordered_by = self._join() if is_join else self._shape.choice(kinds)()
+        text, ordered_by = self._chain() if is_chain else self._join() if is_join else self._shape.choice(kinds)()
         values: list[object] = []
 
         def number(match: re.Match[str]) -> str:
@@ -419,3 +429,47 @@ class StatementGenerator:
         terms = [self._condition(1), self._predicate(), choose(("y > 1", "y IS NULL", "o.y < e.x", "true"))]
         source = f"{sides[0]} {kind} JOIN {sides[1]} ON e._offset = place AND e._partition = part"
         return f"SELECT {choose(('e.*', 'e.n, e.word'))}, y FROM {source} WHERE {' AND '.join(terms)}", ()
+
+    def _chain(self) -> tuple[str, Sequence[int] | None]:
+        """Generate a join of two to four sources, with a filter and an order by a time that may be a merged one."""
+        choose = self._shape.choice
+        # More than two sources with tied times would multiply their rows.
+        tables = choose(("tu", "tt", "tt", "uu", "uut", "uut", "uut", "ttu", "utu", "uutu", "tuut"))
+        source, visible = f"{choose(JOIN_INPUTS).format(tables[0])} AS a", ["a"]
+        suppliers, is_merged = ["a"], False
+        for alias, table in zip("bcd", tables[1:], strict=False):
+            kind, right = choose(JOIN_KINDS if table == "u" else JOIN_KINDS[:-2]), choose(JOIN_INPUTS).format(table)
+            other, is_asof = choose(visible), kind.startswith("ASOF")
+            if self._happens(0.8 if visible == ["a"] else 0.3 * is_merged):
+                is_natural = alias == "b" and not is_asof and self._happens(0.2)
+                joined = f"{kind} JOIN {right} AS {alias}"
+                source += f" NATURAL {joined}" if is_natural else f" {joined} USING (_ts)"
+                suppliers, is_merged = {"RIGHT": [alias], "FULL": [*suppliers, alias]}.get(kind, suppliers), True
+            elif not kind and self._happens(0.3):
+                source += f" CROSS JOIN LATERAL (FROM {right} WHERE _offset = {other}._offset + 9) AS {alias}"
+            else:
+                on = f"{other}._ts >= {alias}._ts" if is_asof else f"{other}._offset = {alias}._offset + 40"
+                source += f" {kind} JOIN {right} AS {alias} ON {on}"
+            visible += [] if kind in {"SEMI", "ANTI"} else [alias]
+        if not is_merged or self._happens(0.2):
+            suppliers, is_merged = [choose(visible)], False
+        time = "_ts" if is_merged else f"{suppliers[0]}._ts"
+        terms = [f"{time} {choose(('>=', '>=', '<'))} {self._time(0.2, 0.5)}"] if self._happens(0.7) else ["true"]
+        one = choose(visible)
+        terms.append(choose((
+            "true", "true", f"{one}.n > {self._literals.randint(-5, 9)}", f"{one}.x IS NULL",
+            f"{one}._ts < {self._time(0.4, 1)}", f"EXISTS (FROM u WHERE _offset = {one}._offset AND n > 5)",
+            f"EXISTS (FROM range(2) WHERE {time} > {self._time(0, 0.4)})",
+        )))  # fmt: skip
+        rest = f"FROM {source} WHERE {' AND '.join(terms)}"
+        part, place = (
+            f"coalesce({', '.join(f'{one}.{name}' for one in suppliers)})" for name in ("_partition", "_offset")
+        )
+        key, timed = f"[[{time}|({time}, {part}, {place})]]", f"{rest} AND {time} IS NOT NULL"
+        return choose((
+            (f"SELECT {time}, {', '.join(f'{one}.n' for one in visible)} {rest}", ()),
+            (f"SELECT count(*), sum(n) FROM (SELECT * {rest}) WHERE x > 0 AND _ts > {self._time(0, 0.4)}", ()),
+            (f"SELECT {time}, {place} {rest} ORDER BY {time} DESC[[|, {part} DESC, {place} DESC]]", None),
+            (f"SELECT arg_max({place}, {key}) AS a, arg_min({place}, {key}, 50) AS b {timed}", ()),
+            (f"SELECT o FROM (SELECT {time} AS w, {part} AS p, {place} AS o {rest}) ORDER BY w[[|, p, o]]", None),
+        ))  # fmt: skip

@@ -250,6 +250,10 @@ class Comparison:
             generator = StatementGenerator(shape_seed, 0, has_extra="extra" in self.schema)
             await self.compare(stage, generator.generate(is_join=True))
 
+    async def check_chains(self, stage: str, count: int) -> None:
+        for _ in range(count):
+            await self.compare(stage, StatementGenerator(self.rng.randrange(1 << 30), 0).generate(is_chain=True))
+
     async def compare(self, stage: str, statement: Statement, *, is_valid: bool = False) -> None:
         try:
             expected = self.plain.sql(statement.spell(is_plain=True), params=statement.parameters).to_arrow_table()
@@ -342,3 +346,22 @@ async def test_random_statements_give_the_same_results_as_duckdb(
     assert counts["valid"] > 0.8 * 5 * 2 * shape_count, counts
     assert counts["with_rows"] > 0.7 * counts["valid"], counts
     assert 0.2 * counts["valid"] < counts["pushed"] < counts["valid"], counts
+
+
+@pytest.mark.parametrize(
+    ("seed", "shape_count", "chain_count"),
+    [(0, 0, 25), *(pytest.param(seed, 80, 270, marks=pytest.mark.evidence) for seed in range(1, 6))],
+)
+async def test_joins_of_several_sources_give_the_same_results_as_duckdb(tmp_path, seed, shape_count, chain_count):
+    clock = FakeClock(START_MS + SPAN_MS + 3_600_000)
+    async with time_node(tmp_path, clock) as node, run_sql_service(node, tmp_path) as sql:
+        both = Comparison(node, sql, seed)
+        await both.create()
+        await both.produce(150, 0, 0.6)
+        await both.produce(40, 0.55, 0.553)
+        for stage in ("live", "sealed"):
+            await both.check(stage, shape_count)
+            await both.check_chains(stage, chain_count)
+            await both.seal()
+    assert not both.mismatches, "\n".join(both.mismatches)
+    assert both.counts["with_rows"] > 0.7 * 2 * chain_count, both.counts
