@@ -14,10 +14,10 @@ from store.model.fields import AttributeType
 from store.model.schema import Schema
 
 from ..sql.cte_scopes import fold_name
+from ..sql.expressions import find_column, get_function, get_integer, is_aggregate
 from ..sql.match_recognize_parser import MatchClause, tokenize
 from ..sql.pushdown.binding import bind_window
 from ..sql.pushdown.constants import Constants
-from ..sql.pushdown.expressions import find_column, get_function, get_integer, is_aggregate
 from ..sql.pushdown.plans import NotPushableError, Scope, TopicColumn
 from ..sql.pushdown.scopes import SelectItem, expand_star, list_columns, make_column_ref
 from ..sql.pushdown.windows import START_FUNCTIONS, find_window

@@ -9,8 +9,8 @@ from itertools import islice
 from typing import Final
 
 from ..materialized.statements import DropView, ViewStatement, parse_view_statement
+from ..sql.lexer import iter_tokens
 from .errors import READ_ONLY_MESSAGE, PostgresError, SqlState
-from .splitter import iter_tokens
 
 TOKENS_MAX: Final = 64
 WRITES: Final = frozenset({

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from store.errors import InvalidQueryError
 
+from ..sql.lexer import split_statements
 from ..sql.parameter_types import SAMPLE_VALUES
 from ..sql.postgres import types
 from ..sql.result_schema import SqlPlan
@@ -21,7 +22,6 @@ from .commands import Command, Verb, parse_command
 from .errors import PostgresError, SqlState
 from .messages import Bind
 from .parameters import decode_parameter
-from .splitter import split_statements
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -9,8 +9,8 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from .cte_scopes import fold_name, table_references
+from .expressions import iter_expressions
 from .parser import make_select
-from .pushdown.expressions import iter_expressions
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 from .tables import COLUMNS
 

@@ -4,8 +4,8 @@ from collections.abc import Container, Mapping
 
 from .column_origins import ColumnTracer, get_result_name, has_star, iter_operands, make_subquery, select_all
 from .cte_scopes import fold_name
+from .expressions import get_integer
 from .parser import list_misplaced_modifiers
-from .pushdown.expressions import get_integer
 from .syntax_tree import Json, get_node, get_nodes, get_strings
 
 

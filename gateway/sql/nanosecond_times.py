@@ -15,7 +15,7 @@ from store.model.schema import AttributeType
 from .column_origins import ColumnTracer, list_all_expressions, list_expressions, list_lambda_parameters
 from .constant_times import get_arguments, get_cast_type
 from .cte_scopes import fold_name
-from .pushdown.expressions import get_string, iter_expressions, make_call, make_cast
+from .expressions import get_string, iter_expressions, make_call, make_cast
 from .pushdown.measures import BY_TIME_FUNCTIONS
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from .time_macros import TO_NANOSECONDS

@@ -29,8 +29,7 @@ from .column_origins import (
 )
 from .constant_times import get_arguments
 from .cte_scopes import fold_name
-from .modifier_nesting import list_sort_keys, nest_query
-from .pushdown.expressions import (
+from .expressions import (
     NAMING_FUNCTIONS,
     get_function,
     get_integer,
@@ -40,6 +39,7 @@ from .pushdown.expressions import (
     make_call,
     make_integer,
 )
+from .modifier_nesting import list_sort_keys, nest_query
 from .pushdown.measures import BY_TIME_FUNCTIONS
 from .pushdown.plans import EVENT_ORDER, TIME
 from .pushdown.rules import is_sorted_by_operand_expression

@@ -18,7 +18,7 @@ from store.model.schema import Schema
 
 from ..column_origins import list_lambda_parameters
 from ..cte_scopes import fold_name
-from ..pushdown.expressions import is_aggregate, iter_expressions
+from ..expressions import is_aggregate, iter_expressions
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from ..tables import COLUMNS, deduplicate_names
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from ..pushdown.expressions import make_cast, make_integer
+from ..expressions import make_cast, make_integer
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 
 _FUNCTIONS: Final = {

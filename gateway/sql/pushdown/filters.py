@@ -11,9 +11,7 @@ from store.model.schema import AttributeType
 
 from ..constant_times import get_arguments, get_cast_type
 from ..cte_scopes import fold_name
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
-from ..time_pruning import MIRRORED, OPERATORS
-from .expressions import (
+from ..expressions import (
     find_column,
     get_call_orders,
     get_function,
@@ -24,6 +22,8 @@ from .expressions import (
     make_call,
     replace_expressions,
 )
+from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
+from ..time_pruning import MIRRORED, OPERATORS
 from .plans import Comparison, Disjunction, NotPushableError, Predicate, Scope, TopicColumn
 from .windows import find_epoch_unit_us
 

@@ -6,9 +6,9 @@ from store.model.queries import Function, Measure
 from store.model.schema import AttributeType
 
 from ..constant_times import get_arguments
+from ..expressions import find_column, get_call_orders, get_function, get_integer, is_plain_call
 from ..syntax_tree import Json, get_node
 from ..time_macros import EVENT_KEY
-from .expressions import find_column, get_call_orders, get_function, get_integer, is_plain_call
 from .plans import EVENT_ORDER, TIME, NotPushableError, Scope, TopicColumn
 
 FUNCTIONS: Final = {

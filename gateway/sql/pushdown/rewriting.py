@@ -21,12 +21,12 @@ from store.query.planner import ScanPlan
 
 from ..constant_times import StatementInputs
 from ..errors import DuckDbError, SqlFault
+from ..expressions import is_aggregate, iter_expressions, make_call, make_cast, make_integer, replace_expressions
 from ..parser import SqlParser, make_select
 from ..process import SqlConnection
 from ..syntax_tree import Json, get_nodes, walk
 from .binding import BoundSelect, bind_plan
 from .constants import Constants
-from .expressions import is_aggregate, iter_expressions, make_call, make_cast, make_integer, replace_expressions
 from .measures import list_parts, read_measure
 from .plans import TIME, Aggregation, Field, NotPushableError, SelectPlan
 from .results import StoreRows, get_column_type, query_store

@@ -19,9 +19,7 @@ from store.model.queries import Function, Measure, Order
 from store.model.schema import AttributeType, Schema
 
 from ..cte_scopes import fold_name
-from ..parser import list_misplaced_modifiers
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, to_canonical_json, walk
-from .expressions import (
+from ..expressions import (
     NAMING_FUNCTIONS,
     PER_ROW_FUNCTIONS,
     find_column,
@@ -31,6 +29,8 @@ from .expressions import (
     iter_expressions,
     make_integer,
 )
+from ..parser import list_misplaced_modifiers
+from ..syntax_tree import Json, get_node, get_nodes, get_strings, to_canonical_json, walk
 from .measures import list_parts, read_measure
 from .plans import (
     EVENT_ORDER,

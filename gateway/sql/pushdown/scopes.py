@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 from store.model.schema import AttributeType, Schema
 
 from ..cte_scopes import fold_name, table_references
+from ..expressions import find_column
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 from ..tables import COLUMNS, deduplicate_names
-from .expressions import find_column
 from .filters import read_filter
 from .plans import NotPushableError, Scope, TopicColumn
 

@@ -24,12 +24,12 @@ from store.runs.predicates import CONTAINS, SUBSTRING_LENGTH_MAX
 from ..column_origins import get_alias, get_result_name, has_star, iter_joins, list_expressions
 from ..constant_times import StatementInputs, get_arguments
 from ..cte_scopes import fold_name
+from ..expressions import PER_ROW_FUNCTIONS, find_column, get_function, is_plain_call
 from ..fields.source import FieldSource
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 from ..time_pruning import cover_ranges
 from .binding import bind_filter
 from .constants import Constants
-from .expressions import PER_ROW_FUNCTIONS, find_column, get_function, is_plain_call
 from .filters import iter_comparisons, read_filter
 from .plans import NotPushableError, Scope, TopicColumn
 from .scopes import DEPTH_MAX, ScopeResolver, expand_star, is_projection

@@ -11,9 +11,7 @@ from store.model.events import TimeRange
 from store.model.time_zones import DAY_MS, find_transitions, try_year
 
 from ..constant_times import fold_days, fold_interval_us, fold_months, get_arguments, get_cast_type
-from ..syntax_tree import Json, get_node, get_text
-from ..time_pruning import cover_ranges
-from .expressions import (
+from ..expressions import (
     find_column,
     get_call_orders,
     get_function,
@@ -22,6 +20,8 @@ from .expressions import (
     is_constant,
     is_plain_call,
 )
+from ..syntax_tree import Json, get_node, get_text
+from ..time_pruning import cover_ranges
 from .plans import TIME, NotPushableError, Scope, TimeWindow, WindowWidth
 
 WEEK_MS: Final = 7 * DAY_MS

@@ -8,9 +8,9 @@ import duckdb
 import pyarrow as pa
 import pytest
 
+from gateway.sql.expressions import AGGREGATE_FUNCTIONS, PER_ROW_FUNCTIONS
 from gateway.sql.parser import SERIALIZE
 from gateway.sql.pushdown import binding, results, scopes
-from gateway.sql.pushdown.expressions import AGGREGATE_FUNCTIONS, PER_ROW_FUNCTIONS
 from gateway.sql.pushdown.plans import NotPushableError, SelectPlan, SortKey
 from gateway.sql.pushdown.rules import plan_statement
 from gateway.sql.statement import FORBIDDEN_FUNCTIONS

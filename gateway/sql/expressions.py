@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterator
 from typing import Final, cast
 
-from ..cte_scopes import fold_name
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
-from .plans import Scope, TopicColumn
+from .cte_scopes import fold_name
+from .pushdown.plans import Scope, TopicColumn
+from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 
 AGGREGATE_FUNCTIONS: Final = frozenset({
     "any_value", "approx_count_distinct", "approx_quantile", "approx_top_k", "arbitrary", "arg_max", "arg_max_null",
