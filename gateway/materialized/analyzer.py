@@ -15,7 +15,8 @@ from store.model.schema import Schema
 
 from ..sql.cte_scopes import fold_name
 from ..sql.expressions import find_column, get_function, get_integer, is_aggregate
-from ..sql.match_recognize_parser import MatchClause, tokenize
+from ..sql.match_recognize_parser import MatchClause
+from ..sql.lexer import tokenize
 from ..sql.pushdown.binding import bind_window
 from ..sql.pushdown.constants import Constants
 from ..sql.pushdown.plans import NotPushableError, Scope, TopicColumn

@@ -8,7 +8,7 @@ from typing import Final
 from store.errors import InvalidQueryError
 from store.model.identifiers import unquote_name
 
-from ..sql.match_recognize_parser import tokenize
+from ..sql.lexer import tokenize
 
 CHARACTERS_MAX: Final = 1 << 14
 _VERBS: Final = frozenset(("create", "drop", "alter", "refresh"))
@@ -100,7 +100,7 @@ class _StatementParser:
     def _parse_path(self) -> tuple[str, ...]:
         path: list[str] = []
         while not path or self.accept("."):
-            if self._at == len(self._tokens) or self._tokens[self._at].kind != "name":
+            if self._at == len(self._tokens) or not self._tokens[self._at].is_name:
                 raise self._make_error()
             path.append(unquote_name(self._tokens[self._at].text))
             self._at += 1

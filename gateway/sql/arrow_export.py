@@ -9,6 +9,7 @@ A HUGEINT of 39 digits exceeds the precision that its Arrow type declares, but i
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import re
+from .lexer import split_statements
 from collections.abc import Iterator
 from typing import Any, Final, cast
 
@@ -42,7 +43,7 @@ def export_result(
     converted = {at: item for at, kind in affected.items() if (item := _format_conversion(f"#{at + 1}", kind))}
     if converted:
         items = (f"{converted.get(at, f'#{at + 1}')} AS {quote_name(name)}" for at, name in enumerate(relation.columns))
-        relation = cursor.sql(_remove_semicolons(text), params=parameters).project(", ".join(items))
+        relation = cursor.sql(next(split_statements(text)), params=parameters).project(", ".join(items))
     reader = relation.to_arrow_reader(batch_rows)
 
     def check_batches() -> Iterator[pa.RecordBatch]:
@@ -52,15 +53,6 @@ def export_result(
             yield batch
 
     return pa.RecordBatchReader.from_batches(reader.schema, check_batches())
-
-
-def _remove_semicolons(text: str) -> str:
-    """Make a statement valid as a subquery. DuckDB itself keeps a semicolon that a comment follows."""
-    encoded = bytearray(text.encode())
-    for offset, _ in duckdb.tokenize(text):
-        if encoded.startswith(b";", offset):
-            encoded[offset] = ord(" ")
-    return encoded.decode()
 
 
 def _format_conversion(column: str, kind: DuckDBPyType) -> str | None:

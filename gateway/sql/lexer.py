@@ -1,8 +1,8 @@
-"""A lexer that knows just enough SQL to split a query at its semicolons, and to read the first words of a statement."""
+"""The lexer for all SQL text that the node reads itself. It follows DuckDB's rules for quotes and comments. Pure."""
 
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 _NAME: Final = r"[^\W\d]"
 _QUOTED: Final = rf"""
@@ -13,7 +13,29 @@ _QUOTED: Final = rf"""
 _COMMENT: Final = r"(?P<line>--[^\n\r]*+) | (?P<block>/\*)"
 _TOKEN: Final = re.compile(rf"{_COMMENT} | {_QUOTED} | {_NAME}[\w$]*+ | [-+]?\d[\w.]*+ | \S", re.VERBOSE | re.DOTALL)
 _SEPARATOR: Final = re.compile(rf"{_COMMENT} | {_QUOTED} | ;", re.VERBOSE | re.DOTALL)
+_IDENTIFIER: Final = re.compile(rf'{_NAME}[\w$]*+|"(?>[^"]++|"")++"')
 _COMMENT_MARK: Final = re.compile(r"/\*|\*/")
+
+
+class SqlToken(NamedTuple):
+    """A token of a SQL statement. `depth` is the number of parentheses around it."""
+
+    is_name: bool
+    text: str
+    start: int
+    end: int
+    depth: int
+
+    def is_word(self, word: str) -> bool:
+        return self.text.lower() == word
+
+
+def tokenize(text: str) -> Iterator[SqlToken]:
+    depth = 0
+    for match in iter_tokens(text):
+        depth -= match[0] == ")"
+        yield SqlToken(_IDENTIFIER.fullmatch(match[0]) is not None, match[0], match.start(), match.end(), depth)
+        depth += match[0] == "("
 
 
 def iter_tokens(text: str) -> Iterator[re.Match[str]]:

@@ -6,6 +6,7 @@ FROM trades MATCH_RECOGNIZE (PARTITION BY symbol ORDER BY _ts MEASURES … PATTE
 """
 
 import re
+from .lexer import SqlToken, tokenize
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -17,12 +18,6 @@ from store.model.identifiers import QUOTED, unquote_name
 MATCHES_MAX: Final = 8
 CHARACTERS_MAX: Final = 1 << 16
 _KEYWORD: Final = "match_recognize"
-_TOKEN: Final = re.compile(
-    rf"""(?P<blank>\s+|--[^\n]*|/\*.*?(?:\*/|\Z))
-    |(?P<text>'(?:[^']|'')*(?:'|\Z)|\$(?P<tag>\w*)\$.*?(?:\$(?P=tag)\$|\Z))
-    |(?P<name>{QUOTED}|[^\W\d]\w*)|(?P<other>.)""",
-    re.VERBOSE | re.DOTALL,
-)
 _SECTIONS: Final = {
     "partition": "PARTITION BY",
     "order": "ORDER BY",
@@ -38,19 +33,6 @@ _SECTIONS: Final = {
 """The subclauses of MATCH_RECOGNIZE by their first keyword, in SQL's order."""
 _BEFORE_TABLES: Final = frozenset(("from", "join", "lateral", "pivot", "unpivot", "summarize", "describe", "table"))
 _CTE_MODIFIERS: Final = frozenset(("not", "materialized"))
-
-
-class SqlToken(NamedTuple):
-    """A token of a SQL statement. `depth` is the number of parentheses around it."""
-
-    kind: str
-    text: str
-    start: int
-    end: int
-    depth: int
-
-    def is_word(self, word: str) -> bool:
-        return self.kind == "name" and self.text.lower() == word
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,17 +88,6 @@ def extract_match_clauses(text: str) -> tuple[str, Mapping[str, MatchClause]]:
     return "".join([*parts, text[position:]]), clauses
 
 
-def tokenize(text: str) -> Iterator[SqlToken]:
-    depth = 0
-    for match in _TOKEN.finditer(text):
-        if match.lastgroup == "blank":
-            continue
-        kind = "text" if match["text"] else "name" if match["name"] else "other"
-        depth -= match[0] == ")"
-        yield SqlToken(kind, match[0], match.start(), match.end(), depth)
-        depth += match[0] == "("
-
-
 def _parse_source(text: str, before: Sequence[SqlToken]) -> tuple[int, Sequence[str], str]:
     """Parse the input table before MATCH_RECOGNIZE, and return its start position, name and WHERE text."""
     if before and before[-1].text == ")":
@@ -135,7 +106,7 @@ def _parse_source(text: str, before: Sequence[SqlToken]) -> tuple[int, Sequence[
         return before[first].start, path, _join_tokens(text, inside[where + 1 :])
     at = len(before)
     while at and (
-        before[at - 1].text == "." or (before[at - 1].kind == "name" and (at == len(before) or before[at].text == "."))
+        before[at - 1].text == "." or (before[at - 1].is_name and (at == len(before) or before[at].text == "."))
     ):
         at -= 1
     if (path := _parse_path(before[at:])) is None:
@@ -149,7 +120,7 @@ def _parse_source(text: str, before: Sequence[SqlToken]) -> tuple[int, Sequence[
 
 def _ends_table(token: SqlToken) -> bool:
     """Return whether the token can end a table reference, so that a name after it is an alias."""
-    return token.text == ")" or (token.kind == "name" and token.text.lower() not in _BEFORE_TABLES)
+    return token.text == ")" or (token.is_name and token.text.lower() not in _BEFORE_TABLES)
 
 
 def _find_cte_names(before: Sequence[SqlToken]) -> set[str]:
@@ -171,7 +142,7 @@ def _find_cte_names(before: Sequence[SqlToken]) -> set[str]:
 def _parse_path(tokens: Sequence[SqlToken]) -> Sequence[str] | None:
     """Parse the tokens as a dotted name and return its parts, or None if they are not one."""
     names, dots = tokens[::2], tokens[1::2]
-    is_path = len(names) == len(dots) + 1 and all(one.kind == "name" for one in names)
+    is_path = len(names) == len(dots) + 1 and all(one.is_name for one in names)
     return [unquote_name(one.text) for one in names] if is_path and all(one.text == "." for one in dots) else None
 
 
@@ -217,7 +188,7 @@ def _parse_clause(text: str, tokens: Sequence[SqlToken], table: Sequence[str], w
 
 def _is_section(tokens: Sequence[SqlToken], at: int) -> bool:
     """Return whether all keywords of a subclause start at this token. Alone, `all` and `one` may be names."""
-    word = tokens[at].text.lower() if tokens[at].kind == "name" else ""
+    word = tokens[at].text.lower() if tokens[at].is_name else ""
     keywords = _SECTIONS.get(word, "").lower().split()
     return bool(keywords) and [one.text.lower() for one in tokens[at : at + len(keywords)]] == keywords
 

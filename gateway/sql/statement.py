@@ -8,6 +8,7 @@ one.
 
 import json
 import re
+from .lexer import iter_tokens
 from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
@@ -40,7 +41,6 @@ ALL_COLUMNS_SYNTAX: Final = frozenset(("STAR", "POSITIONAL_REFERENCE", "NATURAL"
 """Syntax that refers to the columns of a table without naming them."""
 PARTS_MAX: Final = 3
 """The maximum number of parts in a table name: catalog, schema and table."""
-_EXPLAIN: Final = re.compile(r"\s*EXPLAIN\s+(ANALYZE\s+)?", re.IGNORECASE)
 _VIEW_STATEMENT: Final = re.compile(r"\b(create|replace|drop|alter|refresh)\s+materialized\s+view\b", re.IGNORECASE)
 _QUOTING_HINT: Final = "put a name in double quotes if it contains a dash or is a SQL keyword"
 _HINTS: Final = (
@@ -130,8 +130,7 @@ def analyze_statement(
         raise InvalidQueryError(
             f"The statement has {len(text)} characters, but at most {STATEMENT_CHARACTERS_MAX} are allowed."
         )
-    explain = _EXPLAIN.match(text)
-    query = text if explain is None else text[explain.end() :]
+    explain_prefix, query = _split_explain(text)
     tree = _validate_tree(json.loads(parse(query)), query)
     tables: dict[str, str] = {}
     is_changed, paths, is_latest = is_postgres and rewrite_statement(tree), set[Path](), dict[str, bool]()
@@ -170,10 +169,20 @@ def analyze_statement(
         tree,
         None if is_changed else query,
         tables,
-        "" if explain is None else explain[0].strip() + " ",
+        explain_prefix,
         _find_used_columns(all_nodes),
         frozenset(name for name in tables if is_latest[name]),
     )
+
+
+def _split_explain(text: str) -> tuple[str, str]:
+    """Return the `explain_prefix` of a statement, and its query."""
+    prefix, start = "", 0
+    for word, token in zip(("EXPLAIN", "ANALYZE"), iter_tokens(text), strict=False):
+        if token[0].upper() != word:
+            break
+        prefix, start = f"{prefix}{word} ", token.end()
+    return prefix, text[start:].lstrip() if prefix else text
 
 
 def _validate_tree(tree: Json, text: str) -> Json:
