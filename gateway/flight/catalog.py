@@ -113,7 +113,7 @@ def _describe_table(topic: Topic) -> pa.Schema:
     return pa.schema(
         [
             to_flight_field(field.with_nullable(name not in REQUIRED_COLUMNS), TYPE_NAME=type_name, **location)
-            for field, (name, type_name) in zip(table_schema(topic), list_columns(topic), strict=True)
+            for field, (name, type_name) in zip(table_schema(topic.schema), list_columns(topic), strict=True)
         ]
     )
 

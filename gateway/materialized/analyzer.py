@@ -11,19 +11,31 @@ from typing import Final, NamedTuple, cast
 from sharding.api.materialized import QueryKind, StepQuery, TimeGrid
 from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
-from store.model.schema import Schema
 
-from ..sql.cte_scopes import fold_name
-from ..sql.expressions import find_column, get_function, get_integer, is_aggregate
-from ..sql.match_recognize_parser import MatchClause
+from ..sql.bindings import Relation
+from ..sql.draft import Draft
+from ..sql.expressions import get_function, get_integer, has_star, is_aggregate, make_reference
 from ..sql.lexer import tokenize
+from ..sql.match_recognize_parser import MatchClause
 from ..sql.pushdown.binding import bind_window
 from ..sql.pushdown.constants import Constants
-from ..sql.pushdown.plans import NotPushableError, Scope, TopicColumn
-from ..sql.pushdown.scopes import SelectItem, expand_star, list_columns, make_column_ref
+from ..sql.pushdown.inputs import STAR_FIELDS
+from ..sql.pushdown.plans import NotPushableError, Scope, SelectItem, find_column
 from ..sql.pushdown.windows import START_FUNCTIONS, find_window
 from ..sql.statement import Statement
-from ..sql.syntax_tree import Json, get_node, get_nodes, get_strings, get_text, to_canonical_json, walk
+from ..sql.syntax_tree import (
+    Json,
+    fold_name,
+    get_bare_name,
+    get_node,
+    get_nodes,
+    get_path,
+    get_root,
+    get_text,
+    to_canonical_json,
+    walk,
+)
+from ..sql.tables import TopicColumn
 from .errors import UnsupportedQueryError
 from .step_sql import ORDER_COLUMNS, PREFERENCE, RANGE, RESERVED_PREFIX
 
@@ -80,7 +92,7 @@ class RewrittenQuery(NamedTuple):
 
 def check_form(statement: Statement, text: str) -> None:
     """Reject all but one SELECT of one table. Raises: InvalidQueryError."""
-    select = _get_select(statement)
+    select = get_root(statement.tree)
     if RESERVED_PREFIX in text.lower():
         raise InvalidQueryError(f"The query of a materialized view must not contain {RESERVED_PREFIX!r}.")
     if get_node(select, "cte_map"):
@@ -113,26 +125,23 @@ def _check_calls(select: Json, text: str) -> None:
         calls.add(name := get_text(node, "function_name").lower())
         if name == "age" and len(get_nodes(node, "arguments")) + ("schema" in node) < 2:
             raise _make_unstable_error("age() of one time")
-        if name in {"first", "last"} and not get_nodes(get_node(node, "order_bys"), "orders"):
-            advice = f"Write {name}(... ORDER BY _ts), or any_value(...) if any event will do."
-            raise UnsupportedQueryError(f"{name}() without ORDER BY", "it would choose an arbitrary event", advice)
     if unstable := calls & UNSTABLE_FUNCTIONS:
         raise _make_unstable_error(f"{min(unstable)}()")
 
 
-def rewrite_query(
-    statement: Statement, source: str, schema: Schema, clause: MatchClause | None, constants: Constants
-) -> RewrittenQuery:
+def rewrite_query(source: str, clause: MatchClause | None, draft: Draft, constants: Constants) -> RewrittenQuery:
     """Classify a valid statement that has passed `check_form`, and add the placeholders to its tree, in place."""
-    select = _get_select(statement)
+    select = get_root(draft.tree)
     table = get_node(select, "from_table")
-    columns = list_columns(schema) if clause is None else _list_pattern_columns(clause)
-    alias = get_text(table, "alias") or get_text(table, "table_name")
-    scope = Scope(source, alias, {fold_name(one.name): one for one in columns})
-    items = _list_items(select, scope)
+    if not (queries := draft.binding.queries):
+        raise InvalidQueryError("The query of the materialized view has too many columns. Remove some of its stars.")
+    alias, columns = queries[0].sources[0].alias, queries[0].sources[0].columns.values()
+    stored = [one.stored for one in columns if one.stored] if clause is None else _list_pattern_columns(clause)
+    scope = Scope(source, alias, draft.binding, dict(zip(columns, stored, strict=True)))
+    items = _list_items(queries[0], scope)
     targets = [one for each in get_nodes(select, "modifiers") for one in get_nodes(each, "distinct_on_targets")]
-    has_star = any(one.get("class") == "STAR" for one in get_nodes(select, "select_list"))
-    if has_star and any(map(get_integer, [*targets, *get_nodes(select, "group_expressions")])):
+    selects_all = any(one.get("class") == "STAR" for one in get_nodes(select, "select_list"))
+    if selects_all and any(map(get_integer, [*targets, *get_nodes(select, "group_expressions")])):
         raise UnsupportedQueryError("positions together with *", "* omits some built-in columns", "Name the columns.")
     results = select["select_list"] = [one.expression | {"alias": one.name} for one in items]
     names = _list_names(select, scope)
@@ -141,13 +150,13 @@ def rewrite_query(
         raise UnsupportedQueryError("GROUP BY or DISTINCT on a pattern", "it does one of these at a time", _CHAIN)
     name = source if clause is None else PATTERN_TABLE
     table.update(table_name=name, qualified_name={"path": [name]}, alias=alias)
-    in_range, where = make_column_ref(RANGE), get_node(select, "where_clause")
+    in_range, where = make_reference(RANGE), get_node(select, "where_clause")
     both = {"class": "CONJUNCTION", "type": "CONJUNCTION_AND", "children": [in_range, where]}
     select["where_clause"] = both if where else in_range
     if clause is None and kind is not QueryKind.WINDOW:
-        results += map(make_column_ref, ORDER_COLUMNS)
+        results += map(make_reference, ORDER_COLUMNS)
     if kind is QueryKind.DEDUPLICATION:
-        keys = map(make_column_ref, (PREFERENCE, *ORDER_COLUMNS))
+        keys = map(make_reference, (PREFERENCE, *ORDER_COLUMNS))
         orders = [{"type": "ORDER_DEFAULT", "null_order": "ORDER_DEFAULT", "expression": one} for one in keys]
         get_nodes(select, "modifiers").append({"type": "ORDER_MODIFIER", "orders": orders})
     query = StepQuery(
@@ -164,31 +173,23 @@ def rewrite_query(
     )
 
 
-def _get_select(statement: Statement) -> Json:
-    return get_node(get_nodes(statement.tree, "statements")[0], "node")
-
-
 def _list_pattern_columns(clause: MatchClause) -> list[TopicColumn]:
     """A measure that is called `_key` need not be the source's key."""
     measures = [TopicColumn(one, "_ts" if fold_name(one) == "_ts" else "", None) for one in clause.measures]
     return [*(TopicColumn(one, fold_name(one), None) for one in clause.by), *measures]
 
 
-def _list_items(select: Json, scope: Scope) -> list[SelectItem]:
+def _list_items(select: Relation, scope: Scope) -> list[SelectItem]:
     items: list[SelectItem] = []
-    for number, item in enumerate(get_nodes(select, "select_list"), 1):
-        if item.get("class") == "STAR":
-            try:
-                columns = [
-                    one for one in expand_star(item, scope) if one.stored[:1] != "_" or one.stored in STORED_BUILT_INS
-                ]
-            except NotPushableError:
-                raise _make_star_error() from None
-            items += [SelectItem(one.name, make_column_ref(one.name)) for one in columns]
-        elif name := get_text(item, "alias") or ((column := find_column(item, scope)) and column.name):
-            items.append(SelectItem(name, item))
-        else:
+    stars = [one for one in get_nodes(select.node, "select_list") if one["class"] == "STAR"]
+    if any(not one.keys() <= STAR_FIELDS for one in stars) or (stars and select.sure_count == 0):
+        raise _make_star_error()
+    for number, result in enumerate(select.columns, 1):
+        column = find_column(expression := scope.binding.get_expression(result), scope)
+        if column is None and "alias" not in expression:
             raise InvalidQueryError(f"Column {number} of the materialized view needs a name. Add one with AS.")
+        if not (result.star and column and column.stored[:1] == "_" and column.stored not in STORED_BUILT_INS):
+            items.append(SelectItem(result.name, expression))
     items = [one._replace(name=fold_name(one.name)) if one.name.startswith("_") else one for one in items]
     seen = set[str]()
     for name, expression in items:
@@ -205,17 +206,12 @@ def _list_items(select: Json, scope: Scope) -> list[SelectItem]:
 
 def _list_names(select: Json, scope: Scope) -> frozenset[str]:
     """Return every name that is a column of the table, or would become one if the source declared it."""
-    names = set[str]()
-    for node in walk(select):
-        path = [*map(fold_name, get_strings(node, "column_names"))]
-        if node.get("class") == "STAR" or (path == [fold_name(scope.alias)] and path[0] not in scope.columns):
-            raise _make_star_error()
-        if len(path) == 1 and path[0] in UNSTABLE_KEYWORDS and path[0] not in scope.columns:
-            raise _make_unstable_error(path[0])
-        if "function_name" in node:  # In `symbol.upper()`, the column parses as the function's schema.
-            path = [*map(fold_name, get_strings(get_node(node, "qualified_name"), "path")[:-1])]
-        names.update(path)
-    return frozenset(names)
+    if scope.binding.whole_rows or has_star(select):
+        raise _make_star_error()
+    for node in scope.binding.expressions:
+        if (name := get_bare_name(node)) in UNSTABLE_KEYWORDS and find_column(node, scope) is None:
+            raise _make_unstable_error(name)
+    return frozenset(fold_name(name) for node in walk(select) for name in get_path(node))
 
 
 def _classify(
@@ -227,8 +223,8 @@ def _classify(
     if groups or "having" in select or any(map(is_aggregate, walk(select))):
         if modifiers:
             raise UnsupportedQueryError("DISTINCT with GROUP BY", "it does one of these at a time", _CHAIN)
-        return QueryKind.WINDOW, *_find_grid([_resolve(one, items, scope) for one in groups], items, scope, constants)
-    targets = (_resolve(one, items, scope) for each in modifiers for one in get_nodes(each, "distinct_on_targets"))
+        return QueryKind.WINDOW, *_find_grid([_resolve(one, scope) for one in groups], items, scope, constants)
+    targets = (_resolve(one, scope) for each in modifiers for one in get_nodes(each, "distinct_on_targets"))
     if modifiers and not any(_is_column(one, "_ts", scope) for one in targets):
         raise UnsupportedQueryError(
             "DISTINCT other than DISTINCT ON (_ts, ...)",
@@ -240,12 +236,10 @@ def _classify(
     return QueryKind.DEDUPLICATION if modifiers else QueryKind.ROW, time, TimeGrid()
 
 
-def _resolve(expression: Json, items: Sequence[SelectItem], scope: Scope) -> Json:
-    """Replace a position or an alias by its expression. As in DuckDB's GROUP BY, a column hides an alias."""
-    if (number := get_integer(expression)) is not None and 0 < number <= len(items):
-        return items[number - 1].expression
-    path = [] if find_column(expression, scope) else [*map(fold_name, get_strings(expression, "column_names"))]
-    return next((one.expression for one in items if [fold_name(one.name)] == path), expression)
+def _resolve(expression: Json, scope: Scope) -> Json:
+    """Replace a position or an alias by its expression."""
+    result = scope.binding.results.get(id(expression))
+    return expression if result is None else scope.binding.get_expression(result)
 
 
 def _find_grid(
@@ -261,7 +255,7 @@ def _find_grid(
         if (
             get_function(expression) in START_FUNCTIONS
             and find_window(expression, scope)
-            and fold_name(alias) in scope.columns
+            and any(fold_name(alias) == fold_name(one.name) for one in scope.columns)
         ):
             raise InvalidQueryError(
                 f"In GROUP BY, {alias!r} means the source's column of that name, and not the window. Write GROUP BY"

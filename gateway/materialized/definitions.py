@@ -16,8 +16,6 @@ from store.inspection.fix_commands import topics_command
 from store.model.events import TimeRange
 from store.model.schema import Schema
 
-from ..sql.fields.short_names import bind_short_names, find_short_name
-from ..sql.json_subscripts import check_subscripts
 from ..sql.postgres.dialect import PostgresDialect
 from ..sql.service import AnalyzedStatement, SqlService
 from ..sql.table_names import TableResolver
@@ -40,23 +38,12 @@ async def build_definition(
     check_form(analyzed.statement, text)
     source = await _find_source(node, sql, analyzed, text, requester)
     clause = next(iter(analyzed.clauses.values()), None)
-    if clause is not None or source.schema is None or analyzed.names.references:
+    if clause is not None or source.schema is None or analyzed.binding.references:
         await _check_declared(sql, source, text, requester, dialect)
     assert source.schema is not None, "`_check_declared` rejects a source without a schema."
-    # No undeclared field has passed that check, so the remaining names abbreviate attributes.
-    short = (
-        next(filter(None, (find_short_name(one, level[0], source.schema) for level in one.levels)), None)
-        for one in analyzed.names.references
-    )
-    bind_short_names(analyzed.statement, [*filter(None, short)])
-    schemas = {} if clause else dict.fromkeys(analyzed.statement.tables, source.schema)
-    for warning in check_subscripts(
-        analyzed.statement.tree, schemas, dict.fromkeys(schemas, (source.name, source.schema))
-    ):
-        raise InvalidQueryError(warning.message)
     pattern = clause and check_pattern(clause, source.name, source.schema)
-    change = partial(rewrite_query, analyzed.statement, source.name, source.schema, clause)
-    (query, names, json_columns), template = await sql.rewrite(analyzed.statement.tree, change, requester)
+    change = partial(rewrite_query, source.name, clause)
+    (query, names, json_columns), template = await sql.define(analyzed, change, requester)
     query = replace(query, template=template)
     if pattern is not None:
         query = replace(

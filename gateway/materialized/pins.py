@@ -7,8 +7,8 @@ from sharding.api.topics import Topic
 from sharding.topics.configs import is_compacted, reads_header_ids, reads_lines
 from store.model.declarations import Declaration
 
-from ..sql.cte_scopes import fold_name
-from ..sql.pushdown.scopes import list_columns
+from ..sql.syntax_tree import fold_name
+from ..sql.tables import list_columns
 
 
 def pin_names(source: Topic, names: Iterable[str]) -> dict[str, str]:

@@ -297,7 +297,7 @@ class Step:
     async def _add_rows(self, text: str, span: TimeRange, first_event_ms: int = FIRST_MS) -> AsOfToken:
         batches, size_bytes = list[pa.RecordBatch](), 0
         with self._context.sql.admission.open(VIEWS):
-            result = await self._context.sql.query(text, (), self._context.owner)
+            result = await self._context.sql.query(text, (), self._context.owner, is_step=True)
             async with aclosing(result.batches):
                 async for batch in result.batches:
                     batches.append(batch)

@@ -9,7 +9,6 @@ A HUGEINT of 39 digits exceeds the precision that its Arrow type declares, but i
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import re
-from .lexer import split_statements
 from collections.abc import Iterator
 from typing import Any, Final, cast
 
@@ -18,6 +17,7 @@ import numpy as np
 import pyarrow as pa
 from duckdb.sqltypes import DuckDBPyType
 
+from .lexer import split_statements
 from .quoting import quote_name
 
 _TIMETZ: Final = "time with time zone"

@@ -4,10 +4,12 @@ This needs no round trip to the SQL worker. The functions return None for any ex
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Final
+
+from store.model.events import ALL_TIME, TimeRange
 
 from .syntax_tree import Json, get_node, get_nodes, get_text
 
@@ -175,3 +177,23 @@ def _parse_text_us(text: str | None, pattern: re.Pattern[str]) -> int | None:
 def _to_epoch_us(timestamp: datetime) -> int:
     """Convert a datetime to microseconds since the epoch. A naive datetime is taken as UTC."""
     return ((timestamp if timestamp.tzinfo else timestamp.replace(tzinfo=UTC)) - _EPOCH) // _MICROSECOND
+
+
+def cover_ranges(left: TimeRange, right: TimeRange) -> TimeRange:
+    return TimeRange(first_ms=min(left.first_ms, right.first_ms), end_ms=max(left.end_ms, right.end_ms))
+
+
+def to_time_range(comparisons: Sequence[tuple[str, int]]) -> TimeRange:
+    """Return the range of millisecond timestamps that satisfy all of these (operator, microseconds) comparisons."""
+    first_ms, end_ms = ALL_TIME.first_ms, ALL_TIME.end_ms
+    for operator, us in comparisons:
+        below, above = us // 1_000, -(-us // 1_000)
+        if operator in {">=", "="}:
+            first_ms = max(first_ms, above)
+        if operator == ">":
+            first_ms = max(first_ms, below + 1)
+        if operator in {"<=", "="}:
+            end_ms = min(end_ms, below + 1)
+        if operator == "<":
+            end_ms = min(end_ms, above)
+    return TimeRange(first_ms=first_ms, end_ms=max(first_ms, end_ms))

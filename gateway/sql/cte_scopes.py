@@ -5,15 +5,13 @@ only in the recursive term, the right side of the UNION of a recursive CTE. Anyw
 table or a file.
 """
 
-import string
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, cast
 
-from .syntax_tree import Json, get_node, get_nodes, get_text
+from .syntax_tree import Json, fold_name, get_node, get_nodes, get_text
 
 RECURRING: Final = "recurring"
 """The pseudo-schema through which a recursive term reads all rows that its CTE has produced so far."""
-_ASCII_LOWER: Final = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
 
 
 class CteScope(NamedTuple):
@@ -26,7 +24,6 @@ class CteScope(NamedTuple):
     visible_count: int
     outer: "CteScope | None" = None
     is_recursive_term: bool = False
-    ctes: Sequence[Json] = ()
 
     def defines(self, path: Sequence[str]) -> bool:
         """Return whether a table reference in this scope means a CTE."""
@@ -34,12 +31,6 @@ class CteScope(NamedTuple):
         if qualifiers not in ([], [RECURRING]):
             return False
         return (scope := self._find_scope(name)) is not None and (not qualifiers or scope.is_recursive_term)
-
-    def find(self, name: str) -> Json | None:
-        """Return the CTE that a name means, or None. In its own recursive term, a CTE is an empty node."""
-        if (scope := self._find_scope(name := fold_name(name))) is None:
-            return None
-        return get_node(scope.ctes[scope.positions[name]], "value") if scope.ctes else {}
 
     def _find_scope(self, name: str) -> "CteScope | None":
         scope: CteScope | None = self
@@ -67,18 +58,10 @@ def _children(node: Json, scope: CteScope) -> Iterator[tuple[object, CteScope]]:
         positions: dict[str, int] = {}
         for position, cte in enumerate(ctes):
             positions.setdefault(fold_name(get_text(cte, "key")), position)
-            yield cte, CteScope(positions, position, scope, ctes=ctes)
-        scope = CteScope(positions, len(ctes), scope, ctes=ctes)
+            yield cte, CteScope(positions, position, scope)
+        scope = CteScope(positions, len(ctes), scope)
     for field, child in node.items():
         if field == "right" and node.get("type") == "RECURSIVE_CTE_NODE":
             yield child, CteScope({fold_name(get_text(node, "cte_name")): 0}, 1, scope, is_recursive_term=True)
         elif field != "cte_map" and isinstance(child, dict | list):
             yield cast("object", child), scope
-
-
-def fold_name(name: str) -> str:
-    """Convert the ASCII letters of a name to lower case, as DuckDB does to compare names.
-
-    `str.lower` would also turn the Kelvin sign into `k`.
-    """
-    return name.translate(_ASCII_LOWER)

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from store.errors import DamagedPackError, DamagedRunError
@@ -14,6 +15,7 @@ from store.model.queries import RECORD_COLUMNS
 from store.model.schema import Schema
 from store.query.planner import PlanCounts, ScanPlan
 
+from .bindings import Binding
 from .plan_cache import DirectPlan
 from .pushdown.binding import BoundSelect
 from .pushdown.plans import SelectPlan
@@ -47,13 +49,15 @@ def build_direct_plan(
     attributes = () if topic_schema is None else topic_schema.attributes
     layout = build_layout(select)
     return DirectPlan(
-        select=select,
+        # A cached plan must not keep the binding of every name alive.
+        select=replace(select, scope=replace(select.scope, binding=Binding(), columns={})),
+        hidden=[(statement.tables[one.table], one) for one in select.scope.binding.hidden],
         layout=layout,
         paths=paths,
         topic=statement.tables[select.scope.table],
         topic_schema=topic_schema,
         schema=pa.schema(zip(names, [layout.types[at] for at in layout.output_positions], strict=True)),
-        parameters=frozenset(list_parameters(statement)),
+        parameters=frozenset(list_parameters(statement.tree)),
         attributes=None if columns is None else frozenset(one for one in attributes if one.lower() in columns),
         reads_attributes=columns is None or not columns <= RECORD_COLUMNS,
         reads_time=columns is None or "_ts" in columns,

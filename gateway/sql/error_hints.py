@@ -12,8 +12,8 @@ _TIME_AND_NUMBER: Final = (
 )
 _BLOB_HINT: Final = "_key and _value are BLOBs. To use one as text, write decode(_key), as in "
 HEADER_HINT: Final = (
-    "_headers is a list. For the text of one header, write decode(list_filter(_headers, lambda h: h.key = 'NAME')[-1]"
-    ".value), or declare an attribute: timesplit topics alter TOPIC --attribute 'NAME=string from _headers.NAME'"
+    "_headers is a list. For the text of one header, write _headers->>'NAME', or declare an attribute:"
+    " timesplit topics alter TOPIC --attribute 'NAME=string from _headers.NAME'"
 )
 _FIELD_HINT: Final = (
     "To read a field of an Avro or Protobuf value, use its name as a column. For a field of a key, declare an"

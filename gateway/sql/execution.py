@@ -63,7 +63,7 @@ class StatementExecutor:
         self.tables: Sequence[Table | PushedTable] = ()
         self._snapshots: Sequence[StreamSnapshot] = ()
         self.matches: Mapping[str, MatchTable] = {}
-        self._connection = SqlConnection(engine.ensure_process)
+        self.connection = SqlConnection(engine.ensure_process)
         self._engine = engine
         self._spill = engine.spill
         self._statement_marks = engine.statement_marks
@@ -73,7 +73,7 @@ class StatementExecutor:
 
     def use_sandbox(self, sandbox: Sandbox) -> None:
         """Run the following steps in this sandbox. Without one, they can open no file."""
-        self._connection.use_sandbox(sandbox)
+        self.connection.use_sandbox(sandbox)
 
     def watch_erasures(self, topics: Sequence[str]) -> None:
         """Have an erasure in one of these topics end the statement and delete its spilled rows.
@@ -83,7 +83,7 @@ class StatementExecutor:
         self.ticket.watch_erasures(topics)
         if self._spill is not None:
             marks = self._statement_marks[self] = {name: self._spill.read_mark(name) for name in topics}
-            self._connection.watch_erasures(marks)
+            self.connection.watch_erasures(marks)
 
     def use_snapshots(self, snapshots: Sequence[StreamSnapshot]) -> None:
         """Read these snapshots from now on, and release the earlier ones."""
@@ -99,7 +99,7 @@ class StatementExecutor:
         """
         try:
             async with asyncio.timeout(self._seconds_max), self._turns.take(self.ticket.user):
-                if not self._connection.is_used:
+                if not self.connection.is_used:
                     await self._make_room()
                 self._engine.connected.pop(self, None)
                 self._engine.connected[self] = self.ticket
@@ -109,7 +109,7 @@ class StatementExecutor:
                 f"The statement exceeded the time limit of {self._seconds_max:g} s. Narrow the query, or raise"
                 " sql_deadline_ms."
             ) from error
-        if not self._connection.is_used:
+        if not self.connection.is_used:
             self._engine.connected.pop(self, None)
         return result
 
@@ -151,17 +151,17 @@ class StatementExecutor:
                 until_s = time.monotonic() + ABANDON_S
                 # Interrupt repeatedly, because DuckDB ignores an interrupt that arrives just before the query starts.
                 while not task.done():
-                    self._connection.interrupt()
+                    self.connection.interrupt()
                     self._cancel_matches()
                     if time.monotonic() > until_s:
-                        self._connection.kill_worker()
+                        self.connection.kill_worker()
                     await asyncio.wait([task], timeout=INTERRUPT_S)
             task.exception()  # Mark the exception as retrieved.
             raise
 
     def close(self) -> None:
         release_snapshots(self._snapshots)
-        self._connection.close()
+        self.connection.close()
         self._statement_marks.pop(self, None)
         self._engine.connected.pop(self, None)
         self._cancel_matches()
@@ -174,7 +174,7 @@ class StatementExecutor:
         def run_step() -> T:
             try:
                 with cancellable(lambda: self._is_cancelled), reject_deep_statements():
-                    return step(self._connection)
+                    return step(self.connection)
             except DuckDbError as error:
                 message = str(error)
                 for table in self.tables:
@@ -198,7 +198,7 @@ class StatementExecutor:
                     hint = find_column_hint(message, [one.scan_plan.schema for one in self._snapshots])
                     raise InvalidQueryError(_strip_advice(message) + ("" if hint is None else f"; {hint}")) from error
                 if error.fault is SqlFault.OWN:
-                    self._connection.kill_worker()  # DuckDB is unusable after an internal error.
+                    self.connection.kill_worker()  # DuckDB is unusable after an internal error.
                 raise
 
         return run_step

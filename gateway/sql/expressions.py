@@ -1,11 +1,10 @@
-"""Classification and traversal of the expressions in a SELECT."""
+"""Classification, traversal and construction of the expressions in a SELECT."""
 
 from collections.abc import Callable, Iterator
 from typing import Final, cast
 
-from .cte_scopes import fold_name
-from .pushdown.plans import Scope, TopicColumn
-from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+from .constant_times import get_arguments
+from .syntax_tree import Json, fold_name, get_node, get_nodes, get_text, walk
 
 AGGREGATE_FUNCTIONS: Final = frozenset({
     "any_value", "approx_count_distinct", "approx_quantile", "approx_top_k", "arbitrary", "arg_max", "arg_max_null",
@@ -28,6 +27,9 @@ PER_ROW_FUNCTIONS: Final = frozenset({
 """Functions that must see every row, because they are volatile or change the number of rows."""
 NAMING_FUNCTIONS: Final = frozenset(("alias", "struct_insert", "struct_pack", "struct_update", "union_value"))
 """Functions whose result contains the text of each argument that has no name."""
+CHOOSING_FUNCTIONS: Final = frozenset(("greatest", "least", "ifnull", "nullif"))
+"""Functions that return one of their arguments."""
+NULL: Final[Json] = {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "NULL_LITERAL"}}
 NON_CONSTANT_CLASSES: Final = frozenset(("COLUMN_REF", "LAMBDA", "POSITIONAL_REFERENCE", "STAR", "SUBQUERY", "WINDOW"))
 
 
@@ -75,14 +77,6 @@ def get_string(expression: Json) -> str | None:
     return get_text(literal, "text") if literal.get("kind") == "STRING" else None
 
 
-def find_column(expression: Json, scope: Scope) -> TopicColumn | None:
-    """Return the column that an expression names, or None if it is anything else."""
-    if expression.get("class") != "COLUMN_REF":
-        return None
-    *qualifiers, name = map(fold_name, get_strings(expression, "column_names"))
-    return scope.columns.get(name) if qualifiers in ([], [fold_name(scope.alias)]) else None
-
-
 def iter_expressions(value: object, is_leaf: Callable[[Json], bool] = is_aggregate) -> Iterator[Json]:
     """Yield the expressions in a part of a syntax tree, without descending into leaves or subqueries."""
     pending = [value]
@@ -128,3 +122,61 @@ def make_cast(child: Json, type_name: str) -> Json:
 
 def make_integer(number: int) -> Json:
     return {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "INTEGER", "text": str(number)}}
+
+
+def make_string(text: str) -> Json:
+    return {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "STRING", "text": text}}
+
+
+def make_reference(name: str, qualifier: str = "") -> Json:
+    return {"class": "COLUMN_REF", "type": "COLUMN_REF", "column_names": [qualifier, name] if qualifier else [name]}
+
+
+def make_case(condition: Json, then: Json, otherwise: Json) -> Json:
+    checks = [{"when_expr": condition, "then_expr": then}]
+    return {"class": "CASE", "type": "CASE_EXPR", "case_checks": checks, "else_expr": otherwise}
+
+
+def replace_node(node: Json, other: Json) -> None:
+    """Replace an expression in place, and keep its alias."""
+    alias = {"alias": node["alias"]} if "alias" in node else {}
+    node.clear()
+    node.update(other | alias)
+
+
+def wrap(expression: Json, build: Callable[[Json], Json]) -> None:
+    """Replace an expression in place by one that is built around it."""
+    replace_node(expression, build({name: one for name, one in expression.items() if name != "alias"}))
+
+
+def has_star(item: Json) -> bool:
+    return any(one["class"] == "STAR" for one in iter_expressions(item, lambda _: False))
+
+
+def list_sort_keys(modifiers: list[Json]) -> list[Json]:
+    return [get_node(order, "expression") for one in modifiers for order in get_nodes(one, "orders")]
+
+
+def is_grouped(select: Json) -> bool:
+    return "group_sets" in select or select.get("aggregate_handling") != "STANDARD_HANDLING"
+
+
+def keeps_rows(query: Json) -> bool:
+    """Return whether each result row is one input row. A SELECT that only aggregates has no column `_ts` anyway."""
+    if query.get("type") == "SET_OPERATION_NODE":
+        return query.get("setop_type") in {"UNION", "UNION_BY_NAME"} and query.get("setop_all", True) is True
+    modifiers = get_nodes(query, "modifiers")
+    is_distinct = any(one.get("type") == "DISTINCT_MODIFIER" and "distinct_on_targets" not in one for one in modifiers)
+    return query.get("type") == "SELECT_NODE" and not is_distinct and not is_grouped(query)
+
+
+def list_alike(expression: Json) -> list[Json]:
+    """Return the operands that DuckDB converts to one type."""
+    if expression["class"] == "COMPARISON" or expression["class"] == "BETWEEN":
+        return [get_node(expression, one) for one in ("left", "right", "input", "lower", "upper") if one in expression]
+    if expression["class"] == "CASE":
+        results = [get_node(check, "then_expr") for check in get_nodes(expression, "case_checks")]
+        return [*results, get_node(expression, "else_expr")]
+    if expression["type"] in {"COMPARE_IN", "COMPARE_NOT_IN", "OPERATOR_COALESCE"}:
+        return get_nodes(expression, "children")
+    return get_arguments(expression) if get_function(expression) in CHOOSING_FUNCTIONS else []

@@ -1,63 +1,65 @@
-"""Finds the reads of `_headers` as a JSON object, such as `_headers->>'name'`, which are always null. Pure."""
+"""Makes `_headers->>'name'` return the last header of that name, although `_headers` is a list.
 
-from collections.abc import Iterator
+Where a JSON operator reads a member of such a list, it gets an object with the text of each header instead. That needs
+no macro, so a materialized view can store it.
+"""
+
+import json
+import re
+from functools import partial
 from typing import Final
 
-from .column_origins import ColumnTracer, list_all_expressions, list_lambda_parameters
-from .constant_times import get_arguments
-from .cte_scopes import fold_name
-from .fields.scopes import get_path
-from .json_arguments import get_member_document
-from .syntax_tree import Json, get_node, get_nodes, get_text, walk
+from .draft import Draft
+from .expressions import get_string, replace_expressions, wrap
+from .json_arguments import list_member_operands, make_receiver_an_argument
+from .syntax_tree import Json, get_bare_name, get_node, get_nodes, get_root
 
-_PASSING_FUNCTIONS: Final = frozenset({
-    "any_value", "arg_max", "arg_min", "first", "first_value", "json", "lag", "last", "last_value", "lead",
-    "list_filter", "max", "max_by", "min", "min_by", "nth_value", "to_json",
-})  # fmt: skip
-"""Functions that return a list of headers if their first argument is one."""
-
-
-def may_read_header_members(tree: Json) -> bool:
-    names = (fold_name(name) for node in walk(tree) for name in get_path(node))
-    return any(map(get_member_document, walk(tree))) and "_headers" in names
+_NO_MEMBER: Final = r"^\[?'?(?:\$(?:\[|\.\.|$)|/?-?\d+(?:[],/]|$)|$)"
+"""Matches the text of a path, or of a list of paths, that reads the list itself."""
+_OBJECT: Final = """
+    concat('{', list_aggregate(list_transform(list_reverse(headers::JSON::JSON[]), lambda _header:
+        json_extract(_header, 'key') || ':' || coalesce(to_json(coalesce(
+            try(decode((_header->>'value')::BLOB)), _header->>'value')), 'null')
+    ), 'string_agg', ','), '}')::JSON
+"""
+"""DuckDB reads the first of several equal keys. Bytes that are not UTF-8 stay escaped, as in the text of a BLOB."""
+_BY_PATH: Final = f"CASE WHEN regexp_matches(path::VARCHAR, $p${_NO_MEMBER}$p$) THEN headers::JSON ELSE {_OBJECT} END"
 
 
-def iter_misread_tables(tracer: ColumnTracer) -> Iterator[str]:
-    """Yield the table of each such read, also through aliases, casts and subqueries."""
-    # A SELECT precedes those inside it, so each node ends up with the innermost one around it.
-    around = {id(node): select for select in tracer.selects for node in walk([*select.values()])}
-    parameters = {
-        (id(select), name)
-        for select in tracer.selects
-        for one in list_all_expressions(select)
-        for name in list_lambda_parameters(one)
-    }
-    pending = [(around.get(id(node)), one) for node in tracer.nodes if (one := get_member_document(node))]
-    seen: dict[tuple[int, int], Json] = {}  # The values keep their ids from being reused.
-    while pending:
-        select, value = pending.pop()
-        if select is None or (id(select), id(value)) in seen:
-            continue
-        seen[id(select), id(value)] = value
-        if value.get("class") != "COLUMN_REF":
-            pending += [(around.get(id(one)), one) for one in _list_passed_values(value)]
-        elif (id(select), fold_name(".".join(get_path(value)))) in parameters:
-            continue
-        elif (origin := tracer.trace(select, value)) is None:
-            item = tracer.find_aliased(select, value)
-            pending.append((select, item) if item and item is not value else (around.get(id(select)), value))
-        elif origin.column == "_headers":
-            yield get_text(origin.source, "table_name")
+def read_header_members(draft: Draft) -> bool:
+    if draft.statement.columns is not None and "_headers" not in draft.statement.columns:
+        return False
+    # The binder knows a receiver only by its name.
+    if is_changed := sum(map(make_receiver_an_argument, draft.binding.expressions)) > 0:
+        draft.current_binding = None
+    reads = [one for one in map(list_member_operands, draft.binding.expressions) if len(one) == 2]
+    reads = [(one, path) for one, path in reads if not re.match(_NO_MEMBER, get_string(path) or "name")]
+    values = {id(one): _find_value(one, draft) for one, _ in reads}
+    lists = {id(one) for one in values.values() if any(each.stored for each in draft.binding.list_origins(one))}
+    types = draft.find_types(one for one in values.values() if one and id(one) not in lists)
+    lists |= {number for number, kind in types.items() if kind == "LIST"}
+    for document, path in reversed(reads):
+        if id(values[id(document)]) in lists:
+            wrap(document, partial(_make_object, path=path, draft=draft))
+    return is_changed or bool(lists)
+
+
+def _find_value(document: Json, draft: Draft) -> Json:
+    """Return the expression that a document has converted to JSON, or an empty node unless that reads `_headers`."""
+    if not any(one.stored and one.stored.stored == "_headers" for one in draft.binding.list_inputs(document)):
+        return {}
+    while True:
+        if document.get("class") == "CAST":
+            document = get_node(document, "child")
+        elif document.get("function_name") in {"json", "to_json"} and "arguments" in document:
+            document = get_node(get_nodes(document, "arguments")[0], "expression")
+        elif (origins := draft.binding.list_origins(document)) and origins[0].expression:
+            document = origins[0].expression
         else:
-            pending += origin.items
+            return document
 
 
-def _list_passed_values(expression: Json) -> list[Json]:
-    """Return the operands whose value an expression may return, or convert to JSON."""
-    if expression.get("class") == "CAST":
-        return [get_node(expression, "child")]
-    if expression.get("class") == "SUBQUERY":
-        return [*get_nodes(get_node(get_node(expression, "subquery"), "node"), "select_list")]
-    if expression.get("type") == "OPERATOR_COALESCE":
-        return [*get_nodes(expression, "children")]
-    return get_arguments(expression)[:1] if get_text(expression, "function_name").lower() in _PASSING_FUNCTIONS else []
+def _make_object(headers: Json, path: Json, draft: Draft) -> Json:
+    tree = json.loads(draft.parser.parse(draft.connection, f"SELECT {_OBJECT if get_string(path) else _BY_PATH}"))
+    operands, (template,) = {"headers": headers, "path": path}, get_nodes(get_root(tree), "select_list")
+    return json.loads(json.dumps(replace_expressions(template, lambda one: operands.get(get_bare_name(one)))))

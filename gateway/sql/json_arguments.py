@@ -5,12 +5,12 @@ binder knows which expressions are BLOBs. Each argument that takes a JSON docume
 gives its JSON text: a BLOB is decoded, and any other type is converted as DuckDB would convert it.
 """
 
-import re
 from collections.abc import Callable, Container, Iterator
 from typing import Final
 
 from .constant_times import get_arguments
-from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+from .expressions import make_call
+from .syntax_tree import Json, get_node, get_nodes, get_path, get_text, walk
 
 _STRICT: Final = "json_input"
 _LENIENT: Final = "json_input_or_empty"
@@ -48,7 +48,6 @@ _SEVERAL_DOCUMENTS: Final = frozenset({
 })  # fmt: skip
 """Functions whose arguments are all documents or paths."""
 FUNCTIONS: Final = _ONE_DOCUMENT | _SEVERAL_DOCUMENTS
-_MEMBER_PATH: Final = re.compile(r'(?:\$\.|/)?(?!\d)["@\w]')
 _SCHEMAS: Final = frozenset(("main", "system"))
 _LAMBDA_FUNCTIONS: Final = frozenset(
     prefix + name for prefix in ("", "list_", "array_") for name in ("apply", "filter", "reduce", "transform")
@@ -73,37 +72,20 @@ def decode_json_arguments(tree: Json, format_name: Callable[[Json], str]) -> boo
         if affected_ids.intersection(map(id, inside)) and all(one.get("class") != "STAR" for one in inside):
             item["alias"] = format_name(item)
     for node in affected:
-        _make_receiver_an_argument(node)
+        make_receiver_an_argument(node)
         for holder, field in [*_documents(node)]:
             macro = _choose_macro(node, get_node(holder, field), affected_ids)
-            holder[field] = {
-                "class": "FUNCTION",
-                "type": "FUNCTION",
-                "function_name": macro,
-                "qualified_name": {"path": [macro]},
-                "order_bys": {"type": "ORDER_MODIFIER"},
-                "arguments": [{"expression": holder[field]}],
-            }
+            holder[field] = make_call(macro, get_node(holder, field))
     return True
 
 
-def get_member_document(node: Json) -> Json | None:
-    """Return the document of `document->>'name'`, or None unless the node may read a member by its name."""
+def list_member_operands(node: Json) -> list[Json]:
+    """Return the document and the path of `document->>'name'` or a similar call, or else nothing."""
     if node.get("syntax_type") == "SINGLE_ARROW":
         step = get_node(node, "expr")
-        arguments = [get_node(node, "lhs"), *(get_arguments(step)[:1] if _path_steps(node) else [step])]
-    elif _function_name(node) in _ONE_DOCUMENT:
-        arguments = get_arguments(node)
-        if column := _receiver(node):
-            arguments.insert(0, {"class": "COLUMN_REF", "column_names": column})
-    else:
-        return None
-    if len(arguments) != 2:
-        return None
-    document, path = arguments
-    paths = get_arguments(path) if _function_name(path) == "list_value" else [path]
-    is_member = any(_MEMBER_PATH.match(get_text(get_node(one, "literal"), "text")) for one in paths)
-    return document if is_member or path.get("class") == "PARAMETER" else None
+        return [get_node(node, "lhs"), *(get_arguments(step)[:1] if _path_steps(node) else [step])]
+    name = _function_name(node)
+    return get_arguments(node) if name in _ONE_DOCUMENT and not name.startswith(("from_", "json_transform")) else []
 
 
 def _choose_macro(node: Json, document: Json, affected_ids: Container[int]) -> str:
@@ -144,17 +126,18 @@ def _may_be_blob(expression: Json) -> bool:
 
 def _receiver(node: Json) -> list[str]:
     """Return the column of a call in method syntax, such as `_value.json_keys()`, which parses as a schema."""
-    qualifiers = get_strings(get_node(node, "qualified_name"), "path")[:-1] if _function_name(node) in FUNCTIONS else []
+    qualifiers = get_path(node) if _function_name(node) in FUNCTIONS else []
     return qualifiers if qualifiers and qualifiers[-1].lower() not in _SCHEMAS else []
 
 
-def _make_receiver_an_argument(node: Json) -> None:
+def make_receiver_an_argument(node: Json) -> bool:
     if column := _receiver(node):
         reference: Json = {"class": "COLUMN_REF", "type": "COLUMN_REF", "column_names": column}
         node["arguments"] = [{"expression": reference}, *get_nodes(node, "arguments")]
         node["qualified_name"] = {"path": [node["function_name"]]}
         for field in ("catalog", "schema"):
             node.pop(field, None)
+    return bool(column)
 
 
 def _lambda_arguments(node: Json) -> list[Json]:

@@ -11,9 +11,8 @@ from store.model.queries import AnyOf, Filter
 from store.query.latest_records import LatestRecords, select_latest
 from store.query.planner import ScanPlan
 
-from .constant_times import StatementInputs
 from .execution import StatementExecutor
-from .pushdown.table_filters import TableFilter, find_table_filters
+from .pushdown.table_filters import TableFilters
 from .statement import Statement
 from .table_names import LATEST_SUFFIX
 
@@ -22,7 +21,7 @@ async def open_latest_tables(
     node: NodeApi,
     statement: Statement,
     snapshots: Mapping[str, StreamSnapshot],
-    inputs: StatementInputs,
+    filters: TableFilters,
     executor: StatementExecutor,
 ) -> tuple[dict[str, ScanPlan], list[TopicWarning]]:
     """Return the events of each such table by its name in the statement, and warnings about omitted or stale rows.
@@ -34,9 +33,9 @@ async def open_latest_tables(
     plans = {name: snapshots[statement.tables[name]].scan_plan for name in statement.latest}
 
     def select(_: object) -> dict[str, LatestRecords]:
-        filters, alternatives = find_table_filters(statement.tree, plans, inputs), dict[str, list[Sequence[Filter]]]()
+        alternatives = dict[str, list[Sequence[Filter]]]()
         for name in sorted(plans):
-            conditions = filters.get(name.lower(), TableFilter()).conditions
+            conditions = filters.list_conditions(name, plans[name])
             alternatives.setdefault(statement.tables[name], []).append(conditions)
         return {topic: select_latest(snapshots[topic].scan_plan, [AnyOf(own)]) for topic, own in alternatives.items()}
 

@@ -5,15 +5,15 @@ Each clause is replaced with a generated table name, so that DuckDB can parse th
 FROM trades MATCH_RECOGNIZE (PARTITION BY symbol ORDER BY _ts MEASURES … PATTERN (…) DEFINE …) AS m
 """
 
-import re
-from .lexer import SqlToken, tokenize
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final
 
 from store.errors import InvalidQueryError
-from store.model.identifiers import QUOTED, unquote_name
+from store.model.identifiers import unquote_name
+
+from .lexer import SqlToken, tokenize
 
 MATCHES_MAX: Final = 8
 CHARACTERS_MAX: Final = 1 << 16

@@ -5,6 +5,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from sharding.access.interfaces import Requester
@@ -12,6 +13,7 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
 from store.errors import InvalidQueryError
 from store.model.events import TimeRange
+from store.model.identifiers import unquote_name
 from store.model.schema import AttributeType
 from store.runs.format import attribute_field
 from store.runs.timestamp_units import with_time_unit
@@ -25,15 +27,16 @@ from ..history.predicate_pushdown import to_exact_conditions
 from ..history.query_specs import CepQuery, RecognizeSpec
 from ..history.result_schema import to_arrow_type
 from ..history.worker_pool import HistoryWorkerPool
+from .binder import check_spelling
+from .constant_times import to_time_range
 from .errors import SqlEndedError
 from .infinite_times import to_sql_column
+from .lexer import tokenize
 from .match_recognize_parser import MatchClause
 from .process import SqlConnection
 from .quoting import quote_name
-from .shadowed_keys import check_expressions
 from .statement import NoTableError
 from .table_names import TableResolver
-from .time_pruning import to_time_range
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -71,7 +74,9 @@ def plan_match(clause: MatchClause, node: NodeApi, requester: Requester | None, 
     if topic.is_view:
         raise InvalidQueryError(f"MATCH_RECOGNIZE reads only topics, but {name} is a view.")
     clauses = (clause.where, *map(quote_name, clause.by), *clause.measures.values(), *clause.define.values())
-    check_expressions(clauses, topic.schema)
+    for token, following in pairwise(tokenize(" ; ".join([*clauses, ""]))):
+        if token.is_name and following.text != ".":
+            check_spelling(unquote_name(token.text), topic.schema)
     attributes = {} if topic.schema is None else topic.schema.attributes
     names = NameScope({**attributes, **BUILTIN_COLUMNS}, now_ms=now_ms)
     rows = RecognizeSpec(

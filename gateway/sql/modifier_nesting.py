@@ -1,12 +1,20 @@
 """Moves the ORDER BY and LIMIT clauses of a query to an outer SELECT, so that the query can be rewritten. Pure."""
 
-from collections.abc import Container, Mapping
+from functools import reduce
 
-from .column_origins import ColumnTracer, get_result_name, has_star, iter_operands, make_subquery, select_all
-from .cte_scopes import fold_name
-from .expressions import get_integer
-from .parser import list_misplaced_modifiers
-from .syntax_tree import Json, get_node, get_nodes, get_strings
+from .bindings import Binding, Relation
+from .draft import Draft
+from .expressions import get_integer, list_sort_keys
+from .parser import list_misplaced_modifiers, make_select
+from .syntax_tree import Json, fold_name, get_bare_name, get_nodes, get_root
+
+
+def select_all(source: Json) -> Json:
+    return get_root(make_select({"class": "STAR", "type": "STAR"})) | {"from_table": source}
+
+
+def make_subquery(query: Json) -> Json:
+    return {"type": "SUBQUERY", "subquery": {"node": query}}
 
 
 def nest_query(query: Json, kept_count: int = 0) -> Json:
@@ -18,26 +26,20 @@ def nest_query(query: Json, kept_count: int = 0) -> Json:
     return inner
 
 
-def list_sort_keys(modifiers: list[Json]) -> list[Json]:
-    return [get_node(order, "expression") for one in modifiers for order in get_nodes(one, "orders")]
-
-
-def nest_misplaced_modifiers(tree: Json, tables: Mapping[str, Container[str]]) -> bool:
-    """Rewrite each `(… LIMIT 4) OFFSET 2` with a subquery, which DuckDB can format. Return whether that was possible.
-
-    Otherwise nothing has changed. `tables` has the topics' folded column names.
-    """
-    tracer = ColumnTracer(tree, tables)
-    queries = [one for one in tracer.nodes if list_misplaced_modifiers(one)]
+def nest_misplaced_modifiers(draft: Draft) -> bool:
+    """Rewrite each `(… LIMIT 4) OFFSET 2` with a subquery, which DuckDB can format, if that is possible for all."""
+    binding = draft.binding
+    queries = [one for one in binding.queries if list_misplaced_modifiers(one.node)]
     # The ORDER BY of a set operation can repeat an operand's expression, which a star would hide.
-    ordered = [one for one in tracer.nodes if list_sort_keys(get_nodes(one, "modifiers"))]
-    operands = {id(one) for query in ordered for one in iter_operands(query) if one is not query}
-    if any(id(one) in operands or not _is_sorted_by_result(one, tracer) for one in queries):
+    operands = set[Relation]()
+    for query in binding.queries if queries else ():
+        if query in operands or list_sort_keys(get_nodes(query.node, "modifiers")):
+            operands.update(query.operands)
+    if any(one in operands or not is_sorted_by_result(one, binding, _list_positions(one.node)[0]) for one in queries):
         return False
     for query in queries:
-        for position in reversed(_list_positions(query)):
-            query = nest_query(query, position)  # noqa: PLW2901 - the remaining modifiers are in the subquery
-    return True
+        reduce(nest_query, reversed(_list_positions(query.node)), query.node)
+    return bool(queries)
 
 
 def _list_positions(query: Json) -> list[int]:
@@ -46,15 +48,11 @@ def _list_positions(query: Json) -> list[int]:
     return [at for at, one in enumerate(get_nodes(query, "modifiers")) if id(one) in misplaced]
 
 
-def _is_sorted_by_result(query: Json, tracer: ColumnTracer) -> bool:
-    """Return whether the clauses after the parentheses sort only by the names or positions of result columns."""
-    keys, source = list_sort_keys(get_nodes(query, "modifiers")[_list_positions(query)[0] :]), make_subquery(query)
-    paths = [get_strings(one, "column_names") for one in keys if get_integer(one) is None]
-    items = next(get_nodes(one, "select_list") for one in iter_operands(query) if "children" not in one)
-
-    def is_result(name: str) -> bool:
-        # Of two columns with one name, ORDER BY prefers the alias, whereas a subquery gives the name to the first.
-        is_unique = sum(has_star(item) or get_result_name(item) == name for item in items) == 1
-        return is_unique and tracer.trace_in(source, name) is not None
-
-    return all(len(path) == 1 and is_result(fold_name(path[0])) for path in paths)
+def is_sorted_by_result(query: Relation, binding: Binding, start: int = 0) -> bool:
+    """Return whether the clauses from a position on sort only by the names or positions of result columns."""
+    # Of two columns with one name, ORDER BY prefers the alias, whereas a subquery gives the name to the first.
+    names = [] if query.is_opaque else [fold_name(one.name) for one in query.columns]
+    return all(
+        get_integer(key) is not None or (id(key) in binding.results and names.count(get_bare_name(key)) == 1)
+        for key in list_sort_keys(get_nodes(query.node, "modifiers")[start:])
+    )

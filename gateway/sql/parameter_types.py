@@ -9,16 +9,13 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from .errors import DuckDbError, SqlFault
+from .bound_plan import fetch_plan
+from .expressions import NULL, make_cast
 from .parser import SqlParser
 from .process import SqlConnection
-from .quoting import quote_name
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
-
-if TYPE_CHECKING:
-    import pyarrow as pa
 
 
 class ParameterType(StrEnum):
@@ -87,7 +84,6 @@ PLANNED_CHARACTERS_MAX: Final = 1 << 22
 
 The characters are those of the syntax trees and plans in JSON, because a short statement can have a large plan.
 """
-SERIALIZE_PLAN: Final = "SELECT json_serialize_plan(?, skip_default := true, skip_empty := true, skip_null := true)"
 _INTEGERS: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
 _BY_DUCKDB_TYPE: Final[Mapping[str, ParameterType]] = {
     **{one.value: one for one in ParameterType},
@@ -95,14 +91,6 @@ _BY_DUCKDB_TYPE: Final[Mapping[str, ParameterType]] = {
     "FLOAT": ParameterType.DOUBLE,
     **dict.fromkeys(("TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"), ParameterType.TIMESTAMP),
 }
-_NULL: Final[Json] = {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "NULL_LITERAL"}}
-
-
-def create_empty_table(connection: SqlConnection, name: str, table: "pa.Table") -> None:
-    """Copy an empty table into a temporary one, because DuckDB cannot serialize a plan that scans Arrow data."""
-    source = f"columns of {name}"
-    connection.register(source, table)
-    connection.run(f"CREATE TEMPORARY TABLE {quote_name(name)} AS FROM {quote_name(source)}")
 
 
 def infer_parameter_types(
@@ -234,7 +222,7 @@ class _TypeInference:
         for node in walk(self._tree):
             # A null test accepts any type, which would make the parameter ambiguous.
             if _get_null_tested(node) is not None:
-                node["children"] = [_NULL]
+                node["children"] = [NULL]
             elif (parameter := _get_quantified(node)) is not None:
                 self.lists.add(get_text(parameter, "identifier"))
                 operands = {"left": node.pop("child"), "right": parameter}
@@ -291,27 +279,12 @@ class _TypeInference:
             name = get_text(original, "identifier")
             node.clear()
             if name in self._casts:
-                node.update(_make_cast(original, self._casts[name]))
+                node.update(make_cast(original, self._casts[name]))
             else:
-                node.update(original if name in untyped else _NULL)
+                node.update(original if name in untyped else NULL)
             if "alias" in original:
                 node["alias"] = original["alias"]
         self._plans += 1
-        self._characters += self._tree_characters
-        try:
-            text = self._parser.format_sql(self._connection, self._tree)
-            serialized = str(self._connection.compute(SERIALIZE_PLAN, [text]))
-            self._characters += len(serialized)
-            plan: Json = json.loads(serialized)
-        except RecursionError:
-            return None
-        except DuckDbError as error:
-            if error.fault is not SqlFault.STATEMENT:
-                raise
-            return None
-        return None if plan.get("error") else plan
-
-
-def _make_cast(child: Json, kind: ParameterType) -> Json:
-    target = {"class": "TYPE", "type": "TYPE", "type_name": kind.value, "qualified_name": {"path": [kind.value]}}
-    return {"class": "CAST", "type": "OPERATOR_CAST", "child": child, "type_expr": target}
+        plan, length = fetch_plan(self._connection, self._parser, self._tree)
+        self._characters += self._tree_characters + length
+        return plan

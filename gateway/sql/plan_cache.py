@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from store.limits.lru_cache import BytesCache
 from store.model.schema import Schema
 
+from .bindings import HiddenName
 from .parser import CHARACTERS_MAX
 from .pushdown.filters import iter_comparisons
 from .pushdown.plans import SelectPlan
@@ -43,6 +44,7 @@ class DirectPlan:
     """
 
     select: SelectPlan
+    hidden: Sequence[tuple[str, HiddenName]]
     layout: ResultLayout
     paths: Sequence[Path]
     topic: str
@@ -101,7 +103,7 @@ class PlanCache:
         self._variables.put(shape, frozenset(locations), size_bytes + 64 * len(parts))
         select = plan.select
         operands = [[*one.operands] for one in iter_comparisons(select.scope.predicates)]
-        size_bytes += NODE_BYTES * (len(select.scope.columns) + sum(1 for _ in walk([select.node, operands])))
+        size_bytes += NODE_BYTES * (2 * len(select.items) + sum(1 for _ in walk([select.node, operands])))
         self._entries.put(_make_key(parts, locations.keys()), _Entry(plan, locations), size_bytes)
 
 

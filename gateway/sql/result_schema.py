@@ -7,15 +7,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, cast
 
-from sharding.api.topics import Topic
 from store.inspection.topic_warnings import TopicWarning
+from store.model.schema import Schema
 from store.runs.format import record_schema, run_schema
 
 from .parameter_types import SAMPLE_VALUES, ParameterType
 from .parser import SqlParser
 from .process import SqlConnection
-from .statement import Statement
-from .syntax_tree import get_nodes, get_text
+from .syntax_tree import Json, get_nodes, get_text
 from .tables import COLUMNS, deduplicate_names, make_nullable_schema
 
 if TYPE_CHECKING:
@@ -41,12 +40,12 @@ class SqlPlan:
     undeclared: Sequence[TopicWarning] = ()
 
 
-def table_schema(topic: Topic) -> "pa.Schema":
+def table_schema(schema: Schema | None) -> "pa.Schema":
     """Return the Arrow schema of a topic's SQL table."""
-    attributes = () if topic.schema is None else tuple(topic.schema.attributes)
+    attributes = () if schema is None else tuple(schema.attributes)
     names = [*COLUMNS, *attributes]
     return make_nullable_schema(
-        run_schema(topic.schema, is_late=False), dict(zip(deduplicate_names(names), names, strict=True))
+        run_schema(schema, is_late=False), dict(zip(deduplicate_names(names), names, strict=True))
     )
 
 
@@ -54,8 +53,8 @@ def view_schema() -> "pa.Schema":
     return make_nullable_schema(record_schema(is_late=False), {name: name for name in COLUMNS})
 
 
-def list_parameters(statement: Statement) -> Sequence[str]:
-    (root,) = get_nodes(statement.tree, "statements")
+def list_parameters(tree: Json) -> Sequence[str]:
+    (root,) = get_nodes(tree, "statements")
     entries = sorted(get_nodes(root, "named_param_map"), key=lambda entry: cast("int", entry["value"]))
     return [get_text(entry, "key") for entry in entries]
 
@@ -67,18 +66,16 @@ def list_stand_ins(names: Sequence[str], types: Sequence[ParameterType]) -> list
     return [row if all(map(str.isdecimal, names)) else dict(zip(names, row, strict=True)) for row in rows]
 
 
-def check_bindable(connection: SqlConnection, statement: Statement, parser: SqlParser) -> None:
+def check_bindable(connection: SqlConnection, tree: Json, parser: SqlParser) -> None:
     """Raise the error that a statement has whatever its parameter values are, such as an unknown column."""
-    connection.run(f"PREPARE statement AS {parser.format_sql(connection, statement.tree)}")
+    connection.run(f"PREPARE statement AS {parser.format_sql(connection, tree)}")
     connection.compute("SELECT 1")  # `run` reports its error only with the next query.
 
 
-def infer_schema(connection: SqlConnection, statement: Statement, values: Parameters, parser: SqlParser) -> "pa.Schema":
+def infer_schema(connection: SqlConnection, tree: Json, values: Parameters, parser: SqlParser) -> "pa.Schema":
     """Return the result schema of a statement whose tables are already registered."""
     import pyarrow as pa
 
-    if statement.explain_prefix:
-        return pa.schema([("explain_key", pa.string()), ("explain_value", pa.string())])
-    text = parser.format_sql(connection, statement.tree)
+    text = parser.format_sql(connection, tree)
     schema = connection.query(f"SELECT * FROM ({text}) LIMIT 0", values).schema  # noqa: S608 - the statement itself
     return pa.schema([one.with_name(name) for one, name in zip(schema, deduplicate_names(schema.names), strict=True)])

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
@@ -21,7 +21,6 @@ from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.consistency import Finality
 from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata, StreamSnapshot
-from sharding.api.topics import Topic
 from sharding.api.turns import Turns
 from store.errors import InvalidQueryError
 from store.inspection.time_inspector import omit_mistimed
@@ -31,30 +30,32 @@ from store.model.fields import AttributeType
 from store.model.queries import RECORD_COLUMNS
 from store.model.schema import Schema
 from store.model.timestamps import format_nanoseconds
-from store.query.planner import ScanPlan
 
 from ..batched_result import BatchedResult
 from ..history.service import list_used_columns, merge_freshness
 from ..history.snapshots import retry_after_damage, take_snapshots
 from ..history.worker_pool import HistorySettings, HistoryWorkerPool
-from .constant_times import StatementInputs
+from .binder import bind_names
+from .bindings import Binding, HiddenName
+from .bound_plan import create_empty_table
+from .constant_times import NO_INPUTS, StatementInputs, cover_ranges
 from .direct_queries import build_direct_plan, stream_rows, try_collect_rows
+from .draft import Draft, Purpose
 from .engine import SqlEngine
 from .errors import reject_deep_statements
 from .execution import BatchChunk, StatementExecutor, Table, read_chunk
 from .explain import add_scan_summary
+from .fields.hidden_names import HiddenFields
 from .fields.resolver import FieldResolver
-from .fields.scopes import StatementNames, find_names
 from .fields.source import MisfitError
 from .information_schema import build_listing, list_readable_topics
-from .json_arguments import decode_json_arguments
-from .json_subscripts import check_subscripts
 from .latest_tables import open_latest_tables
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_view_queries
-from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
+from .parameter_types import ParameterType, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser, check_formattable
+from .passes import run_passes
 from .plan_cache import DirectPlan, PlanCache
 from .postgres.catalog import Catalog
 from .postgres.dialect import PostgresDialect
@@ -62,10 +63,10 @@ from .postgres.macros import define_macros, list_macros
 from .process import SqlConnection
 from .pushdown.binding import bind_plan
 from .pushdown.constants import Constants
-from .pushdown.plans import NotPushableError
-from .pushdown.rewriting import Pushdown, compute_constant, push_down
+from .pushdown.plans import EVENT_ORDER, NotPushableError
+from .pushdown.rewriting import compute_constant
 from .pushdown.rules import plan_whole_statement
-from .pushdown.table_filters import find_table_filters
+from .pushdown.table_filters import TableFilters
 from .result_schema import (
     Parameters,
     SqlPlan,
@@ -73,18 +74,12 @@ from .result_schema import (
     infer_schema,
     list_parameters,
     list_stand_ins,
-    table_schema,
-    view_schema,
 )
 from .sandboxes import Sandboxes
-from .shadowed_keys import check_statement
 from .statement import NoTableError, Path, Statement, analyze_statement, is_description, is_listing
 from .syntax_tree import Json, get_text, walk
 from .table_names import LATEST_SUFFIX, TableResolver
 from .tables import COLUMNS, TopicTable, deduplicate_names
-from .tie_breaking import TIE_COLUMNS
-from .time_pruning import cover_ranges, find_time_ranges
-from .time_rewriting import rewrite_times
 from .views import ViewTable
 
 if TYPE_CHECKING:
@@ -106,6 +101,7 @@ class SqlService:
         self._parser = SqlParser()
         self._plans = PlanCache()
         self._postgres_plans = PlanCache()
+        self._hidden = HiddenFields(node)
         self._sandboxes = Sandboxes(node)
         self._turns = Turns(engine.settings.statements_max)
         self.admission = node.streams.admission
@@ -117,18 +113,19 @@ class SqlService:
         requester: Requester | None,
         *,
         is_announced: bool = False,
+        is_step: bool = False,
         dialect: PostgresDialect | None = None,
     ) -> BatchedResult:
         """Plan and start a SQL statement, and return its result as a stream of Arrow batches.
 
         `requester` is None for the program that embeds the node, which may read every topic. `is_announced` means that
         the client has the schema from `plan`, so a value that would widen an undeclared field fails the statement.
-        `dialect` is the session of a PostgreSQL client.
+        `dialect` is the session of a PostgreSQL client. `is_step` marks the query of a stored materialized view.
 
         Raises: InvalidQueryError, QueryTooLargeError, TimedOutError, ForbiddenError, SqlMissingError, and any error of
         a query on one of the statement's topics.
         """
-        start = partial(self._start_statement, text, parameters, requester, dialect)
+        start = partial(self._start_statement, text, parameters, requester, dialect, is_step=is_step)
         ticket = get_ticket()
 
         async def begin() -> BatchedResult:
@@ -150,10 +147,12 @@ class SqlService:
         requester: Requester | None,
         dialect: PostgresDialect | None,
         *,
+        is_step: bool,
         is_exhaustive: bool = False,
     ) -> BatchedResult:
         """`is_exhaustive` checks the types of undeclared fields against all records of the time range."""
         inputs, executor = _make_inputs(parameters), StatementExecutor(self._engine, self._turns)
+        request = _Request(Purpose.STEP if is_step else Purpose.RUN, inputs, requester, executor, is_exhaustive)
         try:
             analyzed = None
             plans = self._select_plans(text, dialect)
@@ -167,16 +166,13 @@ class SqlService:
             may_push_down = True
             if found is not None:
                 try:
-                    result = await self._run_in_store(*found, inputs, requester, executor)
+                    result = await self._run_in_store(*found, request)
                 except NotPushableError:
                     result, may_push_down = None, False
                 if result is not None:
                     return result
             analyzed = analyzed or await self._parse_statement(text, requester, executor, inputs, dialect=dialect)
-            fields = self._make_resolver(analyzed, is_exhaustive=is_exhaustive)
-            return await self._run_in_duckdb(
-                analyzed, parameters, inputs, requester, executor, fields=fields, may_push_down=may_push_down
-            )
+            return await self._run_in_duckdb(analyzed, parameters, request, may_push_down=may_push_down)
         except BaseException:
             executor.close()
             raise
@@ -196,68 +192,17 @@ class SqlService:
 
         Raises: the same errors as `query`, except those that arise from computing the rows.
         """
-        with reject_deep_statements():
-            return await self._plan(text, parameters, requester, infer_types=infer_types, dialect=dialect)
-
-    async def _plan(
-        self,
-        text: str,
-        parameters: Parameters | None,
-        requester: Requester | None,
-        *,
-        infer_types: bool,
-        dialect: PostgresDialect | None,
-    ) -> SqlPlan:
         if dialect and not parameters and (schema := self._find_direct_schema(text, requester, dialect)) is not None:
             return SqlPlan(schema, [])
-        executor = StatementExecutor(self._engine, self._turns)
-        try:
-            known = StatementInputs(None, _name_parameters(parameters or ()))
-            analyzed = await self._parse_statement(text, requester, executor, known, dialect=dialect)
-            statement, matches = analyzed.statement, self._plan_matches(analyzed.clauses, requester, _make_inputs(()))
-            topics = _list_topics(statement, matches)
-            executor.use_sandbox(self._sandboxes.authorize(requester, topics))
-            extended: Mapping[str, Topic] = {}
-            if (fields := self._make_resolver(analyzed)) is not None:
-                inputs = _make_inputs(parameters or ())
-                spans = await executor.run(lambda _: find_time_ranges(analyzed.statement.tree, inputs))
-                merged = self._merge_spans(statement, spans, matches)
-                snapshots = await take_snapshots(self._node, merged, Finality.NO_ATTRIBUTES)
-                executor.use_snapshots([*snapshots.values()])
-                statement, _ = await fields.resolve(snapshots, merged, inputs, executor)
-                extended = fields.extend_topics()
-            read = {
-                name: extended.get(name) or self._node.topics.get(one)
-                for name, one in statement.tables.items()
-                if not is_listing(one) and name not in matches
-            }
-            schemas = {name: one.schema for name, one in read.items()}
-            if parameters is not None:
-                matched = [self._node.topics.get(one.topic).schema for one in matches.values()]
-                parameters = _keep_nanoseconds(parameters, [*schemas.values(), *matched])
-            if (catalog := self._open_catalog(analyzed, requester)) is not None:
-                await executor.run(partial(define_macros, names=analyzed.macros, catalog=catalog))
-            tables = {
-                name: Catalog(dialect, {}).build_table(one) if dialect else build_listing(one, {})
-                for name, one in statement.tables.items()
-                if is_listing(one) and one != MATERIALIZED_VIEWS
-            }
-            tables |= {
-                name: build_view_listing(()) for name, one in statement.tables.items() if one == MATERIALIZED_VIEWS
-            }
-            tables |= {name: one.schema.empty_table() for name, one in matches.items()}
-            tables |= {
-                name: (view_schema() if one.is_view else table_schema(one)).empty_table() for name, one in read.items()
-            }
-            rewrite = partial(rewrite_times, statement.tree, schemas, known.parameters, parser=self._parser)
-            await executor.run(
-                partial(rewrite, matches={name: one.schema for name, one in matches.items()}, may_break_ties=False)
-            )
-            with nullcontext() if fields is None else fields.explain_errors():
-                plan = await self._infer_plan(statement, tables, parameters, executor, infer_types=infer_types)
-            return plan if fields is None else replace(plan, undeclared=fields.describe_used())
-        finally:
-            executor.close()
+        with closing(StatementExecutor(self._engine, self._turns)) as executor, reject_deep_statements():
+            request = _Request(Purpose.DESCRIBE, _make_inputs(parameters or ()), requester, executor)
+            analyzed = await self._parse_statement(text, requester, executor, request.inputs, dialect=dialect)
+            draft = (await self._open(analyzed, request)).draft
+            with _explain_errors(draft):
+                plan = await _infer_plan(
+                    draft, parameters and _keep_nanoseconds(parameters, draft), executor, infer_types=infer_types
+                )
+            return plan if draft.fields is None else replace(plan, undeclared=draft.fields.describe_used())
 
     async def analyze(
         self, text: str, requester: Requester | None, dialect: PostgresDialect | None
@@ -266,16 +211,18 @@ class SqlService:
         with closing(StatementExecutor(self._engine, self._turns)) as executor, reject_deep_statements():
             return await self._parse_statement(text, requester, executor, StatementInputs(None, {}), dialect=dialect)
 
-    async def rewrite(self, tree: Json, change: Callable[[Constants], T], requester: Requester | None) -> tuple[T, str]:
-        """Call `change` in a thread, where it can evaluate constants. Return its result and the new text of `tree`."""
+    async def define(
+        self, analyzed: AnalyzedStatement, change: Callable[[Draft, Constants], T], requester: Requester | None
+    ) -> tuple[T, str]:
+        """Prepare a materialized view's query, and `change` it in a thread. Return that result and the new text."""
 
         def change_and_format(connection: SqlConnection) -> tuple[T, str]:
-            inputs = StatementInputs(None, {})
-            result = change(Constants(inputs, partial(compute_constant, connection, self._parser)))
-            return result, self._parser.format_sql(connection, tree)
+            run_passes(draft)
+            result = change(draft, Constants(NO_INPUTS, partial(compute_constant, connection, self._parser)))
+            return result, self._parser.format_sql(connection, draft.tree)
 
         with closing(StatementExecutor(self._engine, self._turns)) as executor:
-            executor.use_sandbox(self._sandboxes.authorize(requester))
+            draft = (await self._open(analyzed, _Request(Purpose.DEFINE, _make_inputs(()), requester, executor))).draft
             return await executor.run(change_and_format)
 
     def _find_direct_schema(self, text: str, requester: Requester | None, dialect: PostgresDialect) -> pa.Schema | None:
@@ -296,48 +243,6 @@ class SqlService:
             return None  # DuckDB reports the invalid literal.
         return plan.schema
 
-    async def _infer_plan(
-        self,
-        statement: Statement,
-        tables: Mapping[str, pa.Table],
-        parameters: Parameters | None,
-        executor: StatementExecutor,
-        *,
-        infer_types: bool,
-    ) -> SqlPlan:
-        """Bind a statement to empty tables."""
-        names = list_parameters(statement)
-        is_typed = infer_types and bool(names)
-
-        def define_tables(connection: SqlConnection) -> tuple[Sequence[ParameterType], frozenset[str]]:
-            casts = find_cast_parameters(statement.tree) if is_typed else frozenset[str]()
-            for name, table in tables.items():
-                if is_typed:
-                    create_empty_table(connection, name, table)
-                else:
-                    connection.register(name, table)
-            if not statement.explain_prefix:
-                decode_json_arguments(statement.tree, partial(self._parser.format_expression, connection))
-            return infer_parameter_types(connection, statement.tree, names, self._parser) if is_typed else (), casts
-
-        types, casts = await executor.run(define_tables)
-        for values in list_stand_ins(names, types) if parameters is None else [parameters]:
-            try:
-                infer = partial(infer_schema, statement=statement, values=values, parser=self._parser)
-                return SqlPlan(await executor.run(infer), names, types, casts)
-            except InvalidQueryError:
-                if parameters is not None or not names:
-                    raise
-        if is_typed:
-            await executor.run(partial(check_bindable, statement=statement, parser=self._parser))
-        return SqlPlan(None, names, types, casts)
-
-    def _make_resolver(self, analyzed: AnalyzedStatement, *, is_exhaustive: bool = False) -> FieldResolver | None:
-        """Return a resolver if the statement has names that may be undeclared fields."""
-        if not analyzed.names.references:
-            return None
-        return FieldResolver(self._node, analyzed.statement, analyzed.names, is_exhaustive=is_exhaustive)
-
     def close(self) -> None:
         self._engine.close()
         self._pool.close()
@@ -348,15 +253,6 @@ class SqlService:
             return self._plans
         # A cached plan would take another statement's literals as they are, although the dialect rewrites these.
         return self._postgres_plans if text.isascii() and "\\" not in text and "'{" not in text else None
-
-    def _open_catalog(self, analyzed: AnalyzedStatement, requester: Requester | None) -> Catalog | None:
-        """Return PostgreSQL's catalog if the statement uses its tables or functions."""
-        if analyzed.dialect is None or not (
-            analyzed.macros or any(map(is_listing, analyzed.statement.tables.values()))
-        ):
-            return None
-        topics = list_readable_topics(self._node, requester)
-        return Catalog(analyzed.dialect, topics, list_view_queries(self._node, topics))
 
     def _is_current(self, requester: Requester | None, dialect: PostgresDialect | None, plan: DirectPlan) -> bool:
         """Return whether a cached plan reads the topic that its table name means to this requester now."""
@@ -383,18 +279,14 @@ class SqlService:
         return await executor.run(build_and_cache), {}
 
     async def _run_in_store(
-        self,
-        plan: DirectPlan,
-        literals: Mapping[int, str],
-        inputs: StatementInputs,
-        requester: Requester | None,
-        executor: StatementExecutor,
+        self, plan: DirectPlan, literals: Mapping[int, str], request: _Request
     ) -> BatchedResult | None:
         """Compute a statement without DuckDB, on the event loop if it is short and otherwise in a thread.
 
         Return None if the plan does not fit the constants or the snapshot. Raises: NotPushableError if the store has
         tried the query and cannot compute it.
         """
+        _, inputs, requester, executor, _ = request
         if plan.parameters != inputs.parameters.keys():
             return None
         try:
@@ -411,6 +303,10 @@ class SqlService:
             return None
         warnings = await snapshot.find_warnings(plan.attributes)
         warnings = warnings if plan.reads_time else omit_mistimed(warnings)
+        warnings = [
+            *warnings,
+            *await self._check_hidden(plan.hidden, {plan.topic: snapshot}, {plan.topic: bound.query.span}, request),
+        ]
 
         def start(_: SqlConnection) -> _StartedQuery:
             batches = stream_rows(plan, bound, scan)
@@ -425,75 +321,129 @@ class SqlService:
         meta = _merge_metadata(self._node, [snapshot], 1, warnings)
         return BatchedResult(schema=plan.schema, batches=batches, meta=meta, check_access=check_access)
 
-    async def _run_in_duckdb(  # noqa: PLR0913 - a statement and its context
+    async def _check_hidden(
         self,
-        analyzed: AnalyzedStatement,
-        parameters: Parameters,
-        inputs: StatementInputs,
-        requester: Requester | None,
-        executor: StatementExecutor,
-        *,
-        fields: FieldResolver | None,
-        may_push_down: bool,
-    ) -> BatchedResult:
-        statement, spans = analyzed.statement, analyzed.spans
+        names: Sequence[tuple[str, HiddenName]],
+        snapshots: Mapping[str, StreamSnapshot],
+        spans: Mapping[str, TimeRange],
+        request: _Request,
+    ) -> list[TopicWarning]:
+        if not names or request.purpose not in Purpose.RUN | Purpose.DEFINE:
+            return []
+        return await self._hidden.check(names, snapshots, spans, request.inputs.now_us or 0, request.executor)
+
+    async def _open(self, analyzed: AnalyzedStatement, request: _Request) -> _OpenStatement:
+        """Authorize a statement, take the snapshots that its purpose needs, and resolve its undeclared fields."""
+        purpose, inputs, requester, executor, is_exhaustive = request
+        statement, binding, schemas = analyzed.statement, analyzed.binding, analyzed.schemas
+        filters = analyzed.filters or TableFilters(statement.tree, binding, inputs)
         matches = self._plan_matches(analyzed.clauses, requester, inputs)
-        reads_attributes = matches or statement.columns is None or not statement.columns <= RECORD_COLUMNS
-        finality = Finality.IF_PASSED if reads_attributes else Finality.NO_ATTRIBUTES
-        merged = self._merge_spans(statement, spans, matches)
-        topics = _list_topics(statement, matches)
-        executor.watch_erasures(topics)
-        by_topic = await take_snapshots(self._node, merged, finality)
-        executor.use_snapshots([*by_topic.values()])
+        topics, spans = _list_topics(statement, matches), _merge_spans(analyzed, filters, matches)
+        is_running = purpose in Purpose.RUN | Purpose.STEP
+        snapshots: Mapping[str, StreamSnapshot] = {}
+        if is_running:
+            executor.watch_erasures(topics)
+        is_respelled = purpose is Purpose.DEFINE and any(one.attribute for one in binding.hidden)
+        if is_running or is_respelled or binding.references:
+            reads_attributes = matches or statement.columns is None or not statement.columns <= RECORD_COLUMNS
+            finality = Finality.IF_PASSED if is_running and reads_attributes else Finality.NO_ATTRIBUTES
+            snapshots = await take_snapshots(self._node, spans, finality)
+            executor.use_snapshots([*snapshots.values()])
         executor.use_sandbox(self._sandboxes.authorize(requester, topics))
+        fields = None
+        if binding.references:
+            fields = FieldResolver(self._node, statement, binding, is_exhaustive=is_exhaustive)
+            statement = await fields.resolve(snapshots, spans, executor)
+        if snapshots:
+            schemas = {name: snapshots[one].scan_plan.schema for name, one in statement.tables.items() if one in spans}
         if fields is not None:
-            statement, spans = await fields.resolve(by_topic, merged, inputs, executor)
-        latest, omissions = await open_latest_tables(self._node, statement, by_topic, inputs, executor)
-        scans = {name: by_topic[one].scan_plan for name, one in statement.tables.items() if one in by_topic} | latest
-        if fields is not None:
-            scans = {name: fields.extend_scan(name, one, spans[name.lower()]) for name, one in scans.items()}
+            schemas = {name: fields.extend_schema(name, one) for name, one in schemas.items()}
+        if fields is not None or any(one is not analyzed.schemas[name] for name, one in schemas.items()):
+
+            def bind_again(_: SqlConnection) -> tuple[Binding, TableFilters]:
+                bound = bind_names(statement.tree, schemas, analyzed.others)
+                return bound, TableFilters(statement.tree, bound, inputs)
+
+            binding, filters = await executor.run(bind_again)
+        hidden = [(statement.tables[one.table], one) for one in binding.hidden if snapshots]
+        draft = Draft(
+            purpose=purpose,
+            statement=statement,
+            inputs=inputs,
+            schemas=schemas,
+            others=analyzed.others,
+            matches=matches,
+            listings=await self._open_listings(analyzed, request),
+            fields=fields,
+            connection=executor.connection,
+            parser=self._parser,
+            current_binding=binding,
+            warnings=await self._check_hidden(hidden, snapshots, spans, request),
+        )
+        return _OpenStatement(draft, filters, snapshots, topics)
+
+    async def _open_listings(self, analyzed: AnalyzedStatement, request: _Request) -> dict[str, Callable[[], pa.Table]]:
+        """Define the functions of PostgreSQL's catalog that a statement uses, and return builders of its listings."""
+        names = {name: one for name, one in analyzed.statement.tables.items() if is_listing(one)}
+        has_rows = bool(names) and request.purpose is Purpose.RUN
+        topics = list_readable_topics(self._node, request.requester) if has_rows or analyzed.macros else {}
+        catalog = None
+        if analyzed.dialect is not None and (names or analyzed.macros):
+            catalog = Catalog(analyzed.dialect, topics, list_view_queries(self._node, topics))
+            if analyzed.macros:
+                await request.executor.run(partial(define_macros, names=analyzed.macros, catalog=catalog))
+        listings: dict[str, Callable[[], pa.Table]] = {}
+        for name, one in names.items():
+            if one == MATERIALIZED_VIEWS:
+                rows = await fetch_view_rows(self._node, request.requester) if has_rows else ()
+                listings[name] = partial(build_view_listing, rows)
+            else:
+                listings[name] = partial(catalog.build_table, one) if catalog else partial(build_listing, one, topics)
+        return listings
+
+    async def _run_in_duckdb(
+        self, analyzed: AnalyzedStatement, parameters: Parameters, request: _Request, *, may_push_down: bool
+    ) -> BatchedResult:
+        _, inputs, requester, executor, _ = request
+        draft, filters, by_topic, topics = await self._open(analyzed, request)
+        statement, fields, matches, warnings = draft.statement, draft.fields, draft.matches, draft.warnings
+        latest, omissions = await open_latest_tables(self._node, statement, by_topic, filters, executor)
+        stored = {name: by_topic[statement.tables[name]].scan_plan for name in draft.schemas} | latest
+        draft.scans = {
+            name: fields.extend_scan(name, one, filters.get_span(name)) if fields else one
+            for name, one in stored.items()
+        }
+        # DuckDB reports missing and excess parameters, so it must see the statement as it is.
+        draft.may_push_down = may_push_down and {*list_parameters(draft.tree)} == {*inputs.parameters}
         executor.matches = {name: MatchTable(one, by_topic[one.topic], self._pool) for name, one in matches.items()}
         tables: dict[str, Table] = {
-            name: TopicTable(one, statement.columns, spans[name.lower()]) for name, one in scans.items()
+            name: TopicTable(one, statement.columns, filters.get_span(name)) for name, one in draft.scans.items()
         }
-        others = {name: one for name, one in statement.tables.items() if name not in {*scans, *matches}}
-        catalog = self._open_catalog(analyzed, requester)
-        listings = {
-            name: partial(catalog.build_table, one)
-            if catalog
-            else partial(build_listing, one, list_readable_topics(self._node, requester))
-            for name, one in others.items()
-            if is_listing(one)
-        }
-        for name in [name for name, one in others.items() if one == MATERIALIZED_VIEWS]:
-            listings[name] = partial(build_view_listing, await fetch_view_rows(self._node, requester))
-        tables |= {
-            name: await ViewTable.open(self._node.partition_reads, self._node.topics.get(one))
-            for name, one in others.items()
-            if name not in listings
-        }
-        tables |= executor.matches
-        warnings = [*omissions, *await _find_warnings(statement, matches, by_topic)]
-
+        for name in draft.others:
+            tables[name] = executor.matches.get(name) or await ViewTable.open(
+                self._node.partition_reads, self._node.topics.get(statement.tables[name])
+            )
         executor.tables = [*tables.values()]
-        parameters = _keep_nanoseconds(
-            parameters, [one.schema for one in (*scans.values(), *map(self._node.topics.get, topics))]
-        )
-        bound = _BoundStatement(statement, parameters, scans, tables, listings, inputs, may_push_down)
-        schemas = bound.list_schemas()
-        declared = {
-            name: (one, by_topic[one].scan_plan.schema if name in scans else None)
-            for name, one in statement.tables.items()
-            if name in schemas
-        }
+        warnings += [*omissions, *await _find_warnings(statement, matches, by_topic)]
 
         def start(connection: SqlConnection) -> _StartedQuery:
-            if catalog is not None:
-                define_macros(connection, analyzed.macros, catalog)
-            warnings.extend(check_subscripts(statement.tree, schemas, declared))
-            return _start_query(bound, connection, self._parser, executor)
+            run_passes(draft)
+            executor.tables = [*executor.tables, *draft.pushdown.tables]
+            if draft.pushdown.tables:
+                filters.drop_replaced()
+            for name in (scanned := [*filter(filters.is_read, tables)]):
+                if isinstance(table := tables[name], TopicTable):
+                    table.restrict(filters.get_span(name), filters.list_conditions(name, stored[name]))
+                    table.streamed.include(EVENT_ORDER if draft.needs_event_order else ())
+                table.define(connection, name)
+            reader = _start_query(draft, _keep_nanoseconds(parameters, draft))
+            if statement.explain_prefix:
+                reader = add_scan_summary(reader, draft.scans, tables, draft.pushdown, scanned, statement.latest)
+            return _StartedQuery(
+                _deduplicate_columns(reader.schema), reader, len(draft.pushdown.tables), read_chunk(reader)
+            )
 
-        with nullcontext() if fields is None else fields.explain_errors():
+        with _explain_errors(draft):
             started = await executor.run(start)
         if fields is not None:
             warnings += await executor.run(lambda _: fields.finish_start(warnings, is_complete=started.first.is_last))
@@ -579,26 +529,23 @@ class SqlService:
                 for name, one in statement.tables.items()
                 if not is_listing(one) and name not in clauses
             }
-            check_statement(statement.tree, {name: one.schema for name, one in topics.items()})
         schemas = {name: one.schema for name, one in topics.items() if not one.is_view}
         may_be_direct = (
             plans_direct and len(statement.tables) == 1 and not (statement.explain_prefix or statement.latest)
         )
-        select = plan_whole_statement(statement.tree, schemas) if may_be_direct else None
-        others = dict[str, Sequence[str]].fromkeys(topics.keys() - schemas.keys(), COLUMNS)
+        others: dict[str, Sequence[str]] = {name: COLUMNS for name in topics if name not in schemas}
         others |= {name: [*one.by, *one.measures] for name, one in clauses.items()}
-        # A direct plan has resolved all of its names.
-        unresolved = find_names(statement.tree, schemas, others) if select is None else StatementNames()
-        if unresolved.dotted:
-            used = statement.columns and statement.columns | {one.lower() for one in unresolved.dotted}
+        binding = bind_names(statement.tree, schemas, others)
+        if binding.respelled:
+            used = statement.columns and statement.columns | {one.lower() for one in binding.respelled}
             statement = replace(statement, text=None, columns=used)
-            select = (
-                plan_whole_statement(statement.tree, schemas) if may_be_direct and not unresolved.references else None
-            )
+        select = plan_whole_statement(binding) if may_be_direct and not binding.references else None
         build = select and partial(build_direct_plan, statement, select, paths, schemas[select.scope.table])
-        spans = find_time_ranges(statement.tree, inputs)
+        filters = None if select else TableFilters(statement.tree, binding, inputs)
         macros = list_macros(statement.tree) if is_postgres else frozenset[str]()
-        return AnalyzedStatement(statement, spans, clauses, trees[-1], build, unresolved, dialect, macros)
+        return AnalyzedStatement(
+            statement, schemas, others, binding, filters, clauses, trees[-1], build, dialect, macros
+        )
 
     @contextmanager
     def _hide_missing_topics(self, requester: Requester | None) -> Generator[None]:
@@ -610,54 +557,39 @@ class SqlService:
                 self._check_access(requester, [error.name.removesuffix(LATEST_SUFFIX), error.name])
             raise
 
-    def _merge_spans(
-        self, statement: Statement, spans: Mapping[str, TimeRange], matches: Mapping[str, PlannedMatch]
-    ) -> Mapping[str, TimeRange]:
-        """Return, for each topic that the statement reads, the time range that covers all of its uses."""
-        named = [
-            (topic, ALL_TIME if name in statement.latest else spans[name.lower()])
-            for name, topic in statement.tables.items()
-            if not is_listing(topic) and name not in matches and not self._node.topics.get(topic).is_view
-        ]
-        merged: dict[str, TimeRange] = {}
-        for topic, span in [*named, *((one.topic, one.selection.span) for one in matches.values())]:
-            merged[topic] = cover_ranges(merged.get(topic, span), span)
-        return merged
-
 
 class AnalyzedStatement(NamedTuple):
-    """An analyzed statement, with the time range that it can read from each table.
+    """A statement that is bound to its topics' `schemas`, and to the columns of its `others`: views and patterns.
 
     `serialized` is the tree as it was parsed. If the store can compute the whole statement, `build_direct` completes
-    that plan, given a function that formats expressions.
+    that plan, given a function that formats expressions, and `filters` is not derived yet.
     """
 
     statement: Statement
-    spans: Mapping[str, TimeRange]
+    schemas: Mapping[str, Schema | None]
+    others: Mapping[str, Sequence[str]]
+    binding: Binding
+    filters: TableFilters | None
     clauses: Mapping[str, MatchClause]
     serialized: str
     build_direct: Callable[[Callable[[Json], str]], DirectPlan] | None
-    names: StatementNames
     dialect: PostgresDialect | None
     macros: frozenset[str]
 
 
-@dataclass(frozen=True, slots=True)
-class _BoundStatement:
-    """A statement with its parameters and all of its data sources."""
-
-    statement: Statement
-    parameters: Parameters
-    scans: Mapping[str, ScanPlan]
-    tables: Mapping[str, Table]
-    listings: Mapping[str, Callable[[], pa.Table]]
+class _Request(NamedTuple):
+    purpose: Purpose
     inputs: StatementInputs
-    may_push_down: bool
+    requester: Requester | None
+    executor: StatementExecutor
+    is_exhaustive: bool = False
 
-    def list_schemas(self) -> dict[str, Schema | None]:
-        """Return the schema of each table of records. A view has none."""
-        views = {name: None for name, one in self.tables.items() if isinstance(one, ViewTable)}
-        return {**views, **{name: one.schema for name, one in self.scans.items()}}
+
+class _OpenStatement(NamedTuple):
+    draft: Draft
+    filters: TableFilters
+    snapshots: Mapping[str, StreamSnapshot]
+    topics: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -698,15 +630,19 @@ async def _find_warnings(
     return found if matches or statement.columns is None or "_ts" in statement.columns else omit_mistimed(found)
 
 
-def _keep_nanoseconds(parameters: Parameters, schemas: Sequence[Schema | None]) -> Parameters:
-    """Convert times with digits below the microsecond to text, if one of the schemas has a `timestamp(ns)` attribute.
+def _keep_nanoseconds(parameters: Parameters, draft: Draft) -> Parameters:
+    """Convert times with digits below the microsecond to text, if one of the topics has a `timestamp(ns)` attribute.
 
     DuckDB would drop those digits of a datetime. It converts text to the type of the other operand, so the parameter
     can still be compared with `_ts`.
     """
     if not any(map(format_nanoseconds, parameters.values() if isinstance(parameters, Mapping) else parameters)):
         return parameters
-    if not any(one is not None and AttributeType.TIMESTAMP_NS in one.attributes.values() for one in schemas):
+    kinds = [
+        *(one.attributes for one in draft.schemas.values() if one),
+        *(one.query.attributes for one in draft.matches.values()),
+    ]
+    if not any(AttributeType.TIMESTAMP_NS in one.values() for one in kinds):
         return parameters
     if isinstance(parameters, Mapping):
         return {name: format_nanoseconds(one) or one for name, one in parameters.items()}
@@ -722,41 +658,65 @@ def _name_parameters(parameters: Parameters) -> Mapping[str, object]:
     return parameters if isinstance(parameters, Mapping) else {str(i): one for i, one in enumerate(parameters, 1)}
 
 
-def _start_query(
-    bound: _BoundStatement, connection: SqlConnection, parser: SqlParser, executor: StatementExecutor
-) -> _StartedQuery:
-    """Push down what the store can compute, define the other tables, start the query and read some rows. Blocks."""
-    statement, parameters, pushdown = bound.statement, bound.parameters, Pushdown([], [])
-    schemas = bound.list_schemas()
-    matches = {name: one.schema for name, one in executor.matches.items()}
-    times = rewrite_times(statement.tree, schemas, bound.inputs.parameters, connection, parser, matches=matches)
-    for table in bound.tables.values():
-        if times.breaks_ties and isinstance(table, TopicTable):
-            table.streamed.include(TIE_COLUMNS)
-    # DuckDB reports missing and excess parameters, so it must see the statement as it is.
-    if bound.may_push_down and bound.scans and {*list_parameters(statement)} == {*bound.inputs.parameters}:
-        pushdown = push_down(statement.tree, bound.scans, bound.inputs, connection, parser)
-        executor.tables = [*executor.tables, *pushdown.tables]
-    if pushdown.tables and parameters:
-        used = {get_text(node, "identifier") for node in walk(statement.tree) if node.get("class") == "PARAMETER"}
+def _merge_spans(
+    analyzed: AnalyzedStatement, filters: TableFilters, matches: Mapping[str, PlannedMatch]
+) -> Mapping[str, TimeRange]:
+    """Return, for each topic that the statement reads, the time range that covers all of its uses."""
+    tables, latest = analyzed.statement.tables, analyzed.statement.latest
+    named = [(tables[name], ALL_TIME if name in latest else filters.get_span(name)) for name in analyzed.schemas]
+    merged: dict[str, TimeRange] = {}
+    for topic, span in [*named, *((one.topic, one.selection.span) for one in matches.values())]:
+        merged[topic] = cover_ranges(merged.get(topic, span), span)
+    return merged
+
+
+def _explain_errors(draft: Draft) -> AbstractContextManager[None]:
+    return nullcontext() if draft.fields is None else draft.fields.explain_errors()
+
+
+async def _infer_plan(
+    draft: Draft, parameters: Parameters | None, executor: StatementExecutor, *, infer_types: bool
+) -> SqlPlan:
+    """Prepare a statement, and bind it to empty tables."""
+    import pyarrow as pa
+
+    tree, parser, names = draft.tree, draft.parser, list_parameters(draft.tree)
+    is_typed = infer_types and bool(names)
+
+    def define_tables(connection: SqlConnection) -> tuple[Sequence[ParameterType], frozenset[str]]:
+        casts = find_cast_parameters(tree) if is_typed else frozenset[str]()
+        run_passes(draft)
+        for name, schema in draft.list_tables().items():
+            define = partial(create_empty_table, connection) if is_typed else connection.register
+            define(name, schema.empty_table())
+        return infer_parameter_types(connection, tree, names, parser) if is_typed else (), casts
+
+    types, casts = await executor.run(define_tables)
+    if draft.statement.explain_prefix:
+        return SqlPlan(pa.schema([("explain_key", pa.string()), ("explain_value", pa.string())]), names, types, casts)
+    for values in list_stand_ins(names, types) if parameters is None else [parameters]:
+        try:
+            infer = partial(infer_schema, tree=tree, values=values, parser=parser)
+            return SqlPlan(await executor.run(infer), names, types, casts)
+        except InvalidQueryError:
+            if parameters is not None or not names:
+                raise
+    if is_typed:
+        await executor.run(partial(check_bindable, tree=tree, parser=parser))
+    return SqlPlan(None, names, types, casts)
+
+
+def _start_query(draft: Draft, parameters: Parameters) -> pa.RecordBatchReader:
+    """Start a prepared statement whose topics are defined. Blocks."""
+    if draft.pushdown.tables and parameters:
+        used = {get_text(node, "identifier") for node in walk(draft.tree) if node.get("class") == "PARAMETER"}
         parameters = {name: one for name, one in _name_parameters(parameters).items() if name in used} or ()
-    remaining = {get_text(node, "table_name") for node in walk(statement.tree)}
-    filters = find_table_filters(statement.tree, bound.scans, bound.inputs) if remaining & bound.scans.keys() else {}
-    for name in remaining & bound.tables.keys():
-        if isinstance(table := bound.tables[name], TopicTable) and name.lower() in filters:
-            table.restrict(*filters[name.lower()])
-        table.define(connection, name)
-    for name, rows in bound.listings.items():
-        connection.register(name, rows())
-    has_json = decode_json_arguments(statement.tree, partial(parser.format_expression, connection))
-    is_changed = pushdown.tables or has_json or times.is_changed or statement.text is None
-    if is_changed:
-        check_formattable(statement.tree)
-    text = parser.format_sql(connection, statement.tree) if is_changed else statement.text
-    reader = connection.query(f"{statement.explain_prefix}{text}", parameters)
-    if statement.explain_prefix:
-        reader = add_scan_summary(reader, bound.scans, bound.tables, pushdown, remaining, statement.latest)
-    return _StartedQuery(_deduplicate_columns(reader.schema), reader, len(pushdown.tables), read_chunk(reader))
+    for name, rows in draft.listings.items():
+        draft.connection.register(name, rows())
+    if (text := draft.statement.text) is None:
+        check_formattable(draft.tree)
+        text = draft.parser.format_sql(draft.connection, draft.tree)
+    return draft.connection.query(f"{draft.statement.explain_prefix}{text}", parameters)
 
 
 def _deduplicate_columns(schema: pa.Schema) -> pa.Schema:

@@ -8,7 +8,6 @@ one.
 
 import json
 import re
-from .lexer import iter_tokens
 from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
@@ -18,10 +17,12 @@ from store.errors import InvalidQueryError
 
 from .constant_times import StatementInputs, read_text
 from .cte_scopes import table_references
+from .expressions import make_cast, make_string
+from .lexer import iter_tokens
 from .materialized_listing import MATERIALIZED_VIEWS
 from .postgres.rewriting import rewrite_statement
 from .postgres.system_tables import MARK, find_system_table
-from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+from .syntax_tree import Json, get_node, get_nodes, get_path, get_strings, get_text, walk
 
 STATEMENT_CHARACTERS_MAX: Final = 1 << 20
 TABLE_FUNCTIONS: Final = frozenset(
@@ -57,18 +58,7 @@ _HINTS: Final = (
 )
 """Hints that are added to a syntax error if the statement uses another database's syntax."""
 _ORIGIN: Final = re.compile(r"\s*(?:\d|epoch)", re.IGNORECASE)
-_EPOCH: Final[Json] = {
-    "class": "CAST",
-    "type": "OPERATOR_CAST",
-    "child": {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "STRING", "text": "epoch"}},
-    "type_expr": {
-        "class": "TYPE",
-        "type": "TYPE",
-        "type_name": "TIMESTAMP WITH TIME ZONE",
-        "qualified_name": {"path": ["TIMESTAMP WITH TIME ZONE"]},
-    },
-}
-"""The syntax tree of `TIMESTAMPTZ 'epoch'`."""
+_EPOCH: Final = make_cast(make_string("epoch"), "TIMESTAMP WITH TIME ZONE")
 
 Path = tuple[str, ...]
 
@@ -244,9 +234,7 @@ def _find_used_columns(all_nodes: Sequence[Json]) -> frozenset[str] | None:
             return None
         if "column_name_alias" in node and node.get("type") in {"BASE_TABLE", "JOIN"}:
             return None
-        # In method syntax, such as `symbol.upper()`, the column parses as the function's schema.
-        receiver = get_strings(get_node(node, "qualified_name"), "path")[:-1] if "function_name" in node else []
-        if path := get_strings(node, "column_names") or receiver:
+        if node.get("class") in {"COLUMN_REF", "FUNCTION", "WINDOW"} and (path := get_path(node)):
             names.add(path[-1].lower())
             # A qualifier is either a table or a struct column.
             names.update(part.lower() for part in path[:-1] if part.startswith("_"))
@@ -289,7 +277,7 @@ def _rewrite_date_bin(node: Json, parameters: Mapping[str, object]) -> bool:
         return False
     node["function_name"], node["qualified_name"] = "time_bucket", {"path": ["time_bucket"]}
     if len(arguments := get_nodes(node, "arguments")) == 2:
-        arguments.append({"expression": _EPOCH})
+        arguments.append({"expression": {**_EPOCH}})
     elif len(arguments) == 3:
         # `time_bucket` would take any text for a time zone.
         origin = get_node(arguments[2], "expression")

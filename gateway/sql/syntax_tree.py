@@ -1,10 +1,12 @@
 """Helpers for reading DuckDB's syntax tree (AST), which consists of nested JSON objects and lists."""
 
 import json
-from collections.abc import Iterator
+import string
+from collections.abc import Iterator, Sequence
 from typing import Final, cast
 
 Json = dict[str, object]
+_ASCII_LOWER: Final = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
 _CONTAINERS: Final = frozenset((dict, list))
 _IGNORED_FIELDS: Final = frozenset(("query_location", "query_location_length", "alias"))
 
@@ -40,12 +42,6 @@ def get_text(node: Json, name: str) -> str:
     return str(node.get(name) or "")
 
 
-def iter_cte_names(node: Json) -> Iterator[str]:
-    """Yield the names of the CTEs that a node defines."""
-    yield from (get_text(entry, "key") for entry in get_nodes(get_node(node, "cte_map"), "map"))
-    yield get_text(node, "cte_name")
-
-
 def to_canonical_json(expression: Json) -> str:
     """Serialize an expression without source positions and aliases, so that equal expressions give equal JSON."""
     stripped = json.loads(
@@ -53,3 +49,34 @@ def to_canonical_json(expression: Json) -> str:
         object_hook=lambda node: {name: value for name, value in node.items() if name not in _IGNORED_FIELDS},
     )
     return json.dumps(stripped, sort_keys=True)
+
+
+def fold_name(name: str) -> str:
+    """Convert the ASCII letters of a name to lower case, as DuckDB does to compare names.
+
+    `str.lower` would also turn the Kelvin sign into `k`.
+    """
+    return name.lower() if name.isascii() else name.translate(_ASCII_LOWER)
+
+
+def get_path(node: Json) -> list[str]:
+    """Return the name of a column reference, or of the column in a method call such as `page.upper()`."""
+    return get_strings(node, "column_names") or get_strings(get_node(node, "qualified_name"), "path")[:-1]
+
+
+def set_path(node: Json, path: Sequence[str]) -> None:
+    if "column_names" in node:
+        node["column_names"] = [*path]
+        return
+    node["qualified_name"] = {"path": [*path, node["function_name"]]}
+    node.pop("catalog", None)
+    node.update(zip(("schema", "catalog"), reversed(path), strict=False))
+
+
+def get_bare_name(expression: Json) -> str:
+    """Return the folded name of an unqualified reference, or an empty string for any other expression."""
+    return fold_name(path[0]) if len(path := get_strings(expression, "column_names")) == 1 else ""
+
+
+def get_root(tree: Json) -> Json:
+    return get_node(get_nodes(tree, "statements")[0], "node")

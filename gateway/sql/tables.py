@@ -8,7 +8,7 @@ Columns have the same types as in the files: `_ts` and timestamp attributes are 
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from store.errors import DamagedRunError
 from store.index.time_index import IndexSnapshot, find_rows
@@ -17,6 +17,7 @@ from store.model.block_merge import slice_block, take_rows
 from store.model.blocks import BLOCK_EVENTS, Block, BoolArray
 from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import Complete, EventsQuery, Filter
+from store.model.schema import AttributeType, Schema
 from store.model.sources import Source
 from store.query.arrow_results import PAYLOAD_COLUMNS, EventsStream
 from store.query.block_access import scan_unordered
@@ -36,11 +37,30 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 COLUMNS: Final = ("_ts", "_partition", "_offset", "_key", "_value", "_headers")
+BUILT_IN_TYPES: Final = {
+    "_ts": AttributeType.TIMESTAMP,
+    "_partition": AttributeType.LONG,
+    "_offset": AttributeType.LONG,
+}
 GLOB: Final = frozenset("*?[")
 """Glob characters. DuckDB would expand a path that contains one, and could read other files."""
 SEPARATE_SCANS_MAX: Final = 32
 ORDERED_EVENTS_MAX: Final = BLOCK_EVENTS
 """A live source of at most this size is streamed in event order, which is cheap and easier to read."""
+
+
+class TopicColumn(NamedTuple):
+    """A column of a topic under the name that a SELECT sees. `kind` is None for `_key`, `_value` and `_headers`."""
+
+    name: str
+    stored: str
+    kind: AttributeType | None
+
+
+def list_columns(schema: Schema | None) -> list[TopicColumn]:
+    kinds = {name: BUILT_IN_TYPES.get(name) for name in COLUMNS} | dict({} if schema is None else schema.attributes)
+    names = deduplicate_names([*kinds])
+    return [TopicColumn(name, stored, kinds[stored]) for name, stored in zip(names, kinds, strict=True)]
 
 
 class TopicTable:

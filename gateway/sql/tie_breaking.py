@@ -2,51 +2,46 @@
 
 Every order by a topic's `_ts`, also converted or shifted, gets the two columns as its last keys, in the direction of
 `_ts`. That only chooses one of the results that SQL allows. Rows with the same time remain peers for `rank()` and for
-RANGE and GROUPS frames.
+RANGE and GROUPS frames. A time that USING has merged gets the columns of the side that supplies it.
 
 A subquery or CTE that keeps a topic's rows passes the two columns on under hidden names, which the stars of its
 readers exclude. The push-down planner recognizes all of the rewritten forms.
 """
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from copy import deepcopy
-from functools import cached_property
+from itertools import islice
 from typing import Final
 
-from .column_origins import (
-    CLAUSES,
-    ColumnTracer,
-    Origin,
-    get_alias,
-    has_star,
-    iter_joins,
-    iter_operands,
-    iter_sources,
-    list_expressions,
-    make_reference,
-    make_subquery,
-    select_all,
-)
+from .bindings import Binding, Column, Join, Relation, Source
 from .constant_times import get_arguments
-from .cte_scopes import fold_name
+from .draft import Draft
 from .expressions import (
     NAMING_FUNCTIONS,
+    get_call_orders,
     get_function,
-    get_integer,
     get_string,
+    has_star,
+    is_aggregate,
     is_constant,
+    is_grouped,
     iter_expressions,
+    keeps_rows,
+    list_sort_keys,
     make_call,
     make_integer,
+    make_reference,
 )
-from .modifier_nesting import list_sort_keys, nest_query
+from .modifier_nesting import is_sorted_by_result, make_subquery, nest_query, select_all
+from .parser import list_misplaced_modifiers
 from .pushdown.measures import BY_TIME_FUNCTIONS
 from .pushdown.plans import EVENT_ORDER, TIME
-from .pushdown.rules import is_sorted_by_operand_expression
-from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, to_canonical_json, walk
+from .pushdown.rules import find_repeated_nodes
+from .syntax_tree import Json, fold_name, get_node, get_nodes, get_path, get_strings, get_text, walk
 from .time_macros import EVENT_KEY
 
-TIE_COLUMNS: Final = EVENT_ORDER[1:]
+_CLAUSES: Final = ("select_list", "where_clause", "group_expressions", "having", "qualify")
 _BY_ARGUMENT: Final = frozenset(
     (*BY_TIME_FUNCTIONS, "arg_min_null", "arg_max_null", "arg_min_nulls_last", "arg_max_nulls_last")
 )
@@ -72,74 +67,92 @@ _LATER_LEFT: Final = {
 }
 
 
-def may_have_ties(node: Json) -> bool:
-    """Return whether a node orders rows. A statement without such a node needs no rewriting."""
-    is_ordered = "orders" in node or "arg_orders" in node or node.get("ref_type") == "ASOF"
-    return is_ordered or ("function_name" in node and _get_name(node) in _BY_ARGUMENT)
+def order_first_and_last(draft: Draft) -> bool:
+    """Order `first` and `last` by the time of their argument's topic, unless they or their input have an order."""
+    return _Orderer(draft).rewrite(_Orderer.order_ends)
 
 
-def break_ties(tree: Json, tables: Mapping[str, Container[str]]) -> bool:
-    """Rewrite a statement in place, and return whether it changed. `tables` has the topics' folded column names."""
-    tracer = ColumnTracer(tree, tables)
-    unions = [one for one in tracer.nodes if _is_union_sorted_by_time(one, tracer)]
-    for union in unions:  # A union can be sorted only by its result columns.
-        nest_query(union)
-    try:
-        return _TieBreaker(ColumnTracer(tree, tables) if unions else tracer).rewrite() or bool(unions)
-    except RecursionError:  # Hundreds of CTEs read each other. The changes so far are each complete.
-        return True
+def nest_sorted_unions(draft: Draft) -> bool:
+    """Move an order by time out of each UNION ALL, which can be sorted only by its result columns."""
+    binding = draft.binding
+
+    def is_time(key: Json) -> bool:
+        while (origins := binding.list_origins(_unwrap_time(key))) and origins[0].expression:
+            key = origins[0].expression
+        return any(one.stored and one.stored.stored == TIME for one in origins)
+
+    unions = [one for one in binding.queries if one.operands and keeps_rows(one.node) and _can_format(binding)]
+    unions = [one for one in unions if any(map(is_time, list_sort_keys(get_nodes(one.node, "modifiers"))))]
+    return bool([nest_query(one.node) for one in unions if is_sorted_by_result(one, binding)])
 
 
-def _is_union_sorted_by_time(query: Json, tracer: ColumnTracer) -> bool:
-    """Return whether a query is a UNION ALL whose ORDER BY has `_ts`, and only the names of result columns."""
-    if query.get("type") != "SET_OPERATION_NODE" or not _keeps_rows(query):
-        return False
-    paths = [get_strings(one, "column_names") for one in list_sort_keys(get_nodes(query, "modifiers"))]
-    source = make_subquery(query)
-    origins = [tracer.trace_in(source, fold_name(path[0])) if len(path) == 1 else None for path in paths]
-    return all(origins) and any(_may_be_time(one, tracer) for one in origins)
+def break_ties(draft: Draft) -> bool:
+    return _can_format(draft.binding) and _Orderer(draft).rewrite(_Orderer.break_ties)
 
 
-def _may_be_time(origin: Origin | None, tracer: ColumnTracer) -> bool:
-    """Return whether a column is a topic's `_ts`. Of a union, only the first operand is examined."""
-    while origin is not None and origin.items:
-        origin = _trace_time(*origin.items[0], tracer)
-    return origin is not None and origin.column == TIME
+def _can_format(binding: Binding) -> bool:
+    return not any(list_misplaced_modifiers(one.node) for one in binding.queries)
 
 
-def _trace_time(select: Json, expression: Json, tracer: ColumnTracer) -> Origin | None:
-    column = _unwrap_time(expression)
-    return tracer.trace(select, column) or tracer.trace(select, _unwrap_time(tracer.find_aliased(select, column) or {}))
-
-
-class _TieBreaker:
-    def __init__(self, tracer: ColumnTracer) -> None:
-        self._tracer = tracer
-        self._hidden: dict[tuple[int, str], Sequence[str]] = {}
+class _Orderer:
+    def __init__(self, draft: Draft) -> None:
+        self._draft = draft
+        self._binding = draft.binding
+        self._hidden: dict[Column | Relation, Sequence[str]] = {}
         self._is_changed = False
 
-    def rewrite(self) -> bool:
-        tracer = self._tracer
-        repeated = {id(one) for node in tracer.nodes if is_sorted_by_operand_expression(node) for one in walk(node)}
-        selects = [one for one in tracer.selects if id(one) not in repeated]
-        for select in selects:
-            if _keeps_rows(select):
-                for modifier in get_nodes(select, "modifiers"):
-                    self._extend(select, get_nodes(modifier, "orders"), prefers_alias=True)
-            for call in [*iter_expressions([select.get(name) for name in CLAUSES], _is_named_after_arguments)]:
-                # In a grouped SELECT, windows see the groups instead of the topic's rows.
-                if call["class"] == "FUNCTION" or (call["class"] == "WINDOW" and not _is_grouped(select)):
-                    self._rewrite_call(select, call)
-        # A join's input is replaced last, because the tracer knows only the original one.
-        joins = [(one, join) for one in selects for join in iter_joins(one) if join.get("ref_type") == "ASOF"]
-        for join, condition in [(join, self._find_asof_condition(select, join)) for select, join in joins]:
-            if condition:
-                right = get_node(join, "right")
-                qualified = select_all(right) | {"qualify": condition}
-                join["right"] = make_subquery(qualified) | {"alias": get_alias(right)}
+    def rewrite(self, change: Callable[["_Orderer", Relation], None]) -> bool:
+        repeated = find_repeated_nodes(self._binding)
+        with suppress(RecursionError):  # Hundreds of CTEs read each other. The changes so far are each complete.
+            for select in self._binding.selects:
+                if id(select.node) not in repeated:
+                    change(self, select)
+        self._draft.needs_event_order |= self._is_changed
         return self._is_changed
 
-    def _rewrite_call(self, select: Json, call: Json) -> None:
+    def order_ends(self, select: Relation) -> None:
+        for call in _list_calls(select):
+            name = fold_name(get_text(call, "function_name")).removesuffix("_value")
+            if name not in {"first", "last"} or get_call_orders(call) or {"orders", "arg_orders", "distinct"} & {*call}:
+                continue
+            columns = (self._binding.columns.get(id(one)) or self._binding.receivers.get(id(one)) for one in walk(call))
+            named = [one.source for one in columns if one and one.source]
+            # An aggregate of outer columns belongs to the outer query.
+            own = [one for one in named if one.reader is select]
+            sources = [*own, *select.sources] if own or not named else named
+            # An outer join adds rows without a time, which are neither the first nor the last event.
+            order = {"type": "ORDER_DEFAULT", "null_order": "NULLS FIRST" if name == "last" else "ORDER_DEFAULT"}
+            if orders := [order | {"expression": one} for one in self._find_time(sources)]:
+                is_window = call["class"] == "WINDOW"
+                call.update(
+                    {"arg_orders": orders} if is_window else {"order_bys": {"type": "ORDER_MODIFIER", "orders": orders}}
+                )
+
+    def _find_time(self, sources: Sequence[Source]) -> list[Json]:
+        """Return the event time of the first source that has a topic's rows in no order of its own, or nothing."""
+
+        def find(query: Relation) -> list[Json]:
+            return [] if any(map(is_aggregate, query.expressions)) else self._find_time(query.sources)
+
+        for source in sources:
+            queries = _list_operands(source.relation)
+            if any(list_sort_keys(get_nodes(one.node, "modifiers")) for one in queries):
+                return []
+            if time := self._pass_on(source, source.relation, [TIME], find):
+                return time
+        return []
+
+    def break_ties(self, select: Relation) -> None:
+        for modifier in get_nodes(select.node, "modifiers") if keeps_rows(select.node) else ():
+            self._extend(select, get_nodes(modifier, "orders"))
+        for call in _list_calls(select):
+            self._rewrite_call(select, call)
+        for join in select.joins:
+            if join.node.get("ref_type") == "ASOF" and (condition := self._find_asof_condition(select, join)):
+                qualified = select_all(join.right[0].node) | {"qualify": condition}
+                join.node["right"] = make_subquery(qualified) | {"alias": join.right[0].alias}
+
+    def _rewrite_call(self, select: Relation, call: Json) -> None:
         name, arguments = _get_name(call), get_nodes(call, "arguments")
         if name in _BY_PEERS:
             return
@@ -163,67 +176,86 @@ class _TieBreaker:
                 call.pop("end_expr", None)
                 call |= _DEFAULT_FRAME
         elif is_sensitive and name not in _BY_ARGUMENT | _ARBITRARY and not own_orders:
-            own_orders = deepcopy(orders)
+            own_orders = [*orders]
             if self._extend(select, own_orders):
-                call["arg_orders"] = own_orders
+                call["arg_orders"] = deepcopy(own_orders)
 
-    def _extend(self, select: Json, orders: list[Json], *, prefers_alias: bool = False) -> bool:
+    def _extend(self, select: Relation, orders: list[Json]) -> bool:
         """Append the keys that break the ties of each time in an ORDER BY, and return whether there were any."""
         count = len(orders)
         for order in orders[:count]:
-            key = get_node(order, "expression")
-            if prefers_alias and (position := get_integer(key)) is not None:
-                key = self._tracer.find_at(select, position - 1) or {}
-            elif prefers_alias:
-                key = self._tracer.find_aliased(select, key) or key
-            orders += [order | {"expression": one} for one in self._find_keys(select, key)]
+            orders += [order | {"expression": one} for one in self._find_keys(select, get_node(order, "expression"))]
         return len(orders) > count
 
-    def _find_keys(self, select: Json, time: Json) -> list[Json]:
+    def _find_keys(self, select: Relation, time: Json) -> list[Json]:
         """Return the partition and the offset that belong to an expression, or nothing unless it is a topic's `_ts`."""
-        origin = _trace_time(select, time, self._tracer)
-        return [] if origin is None else self._list_keys(origin)
+        column = self._binding.resolve(_unwrap_time(time))
+        return [] if column is None else self._list_keys(select, column)
 
-    def _list_keys(self, origin: Origin) -> list[Json]:
-        names = self._pass_on(origin) if origin.items else TIE_COLUMNS if origin.column == TIME else ()
-        self._is_changed |= bool(names)
-        return [make_reference(get_alias(origin.source), name) for name in names]
-
-    def _pass_on(self, origin: Origin) -> Sequence[str]:
-        """Add the partition and the offset of a time to the result of its subquery, and return their names."""
-        query = self._tracer.get_query(origin.source)
-        known = id(query), to_canonical_json(origin.items[0][1])
-        if known in self._hidden:
-            return self._hidden[known]
-        self._hidden[known] = ()
-        names = [f"{name} (tie {len(self._hidden)})" for name in TIE_COLUMNS]
-        stars = [self._find_stars(select, source) for select, source in self._readers[id(query)]]
-        if None in stars or not all(map(_keeps_rows, iter_operands(query))):
-            return ()
-        keys = [self._find_keys(select, time) for select, time in origin.items]
-        if not all(keys):
-            return ()
-        for (select, _), own in zip(origin.items, keys, strict=True):
-            get_nodes(select, "select_list").extend(key | {"alias": name} for key, name in zip(own, names, strict=True))
-        for star in {id(star): star for found in stars for star in found or ()}.values():
-            _exclude(star, names)
-        self._hidden[known] = names
-        return names
-
-    def _find_stars(self, select: Json, source: Json) -> list[Json] | None:
-        """Return the stars that include a source's columns, or None if further columns could not be hidden."""
-        alias = fold_name(get_alias(source)) or "unnamed_subquery"
-        is_value = any(name == alias or name.startswith("unnamed_subquery") for name in self._unqualified_names)
-        if not select or (is_value and self._tracer.trace_in(source, alias) is None):
-            return None
-        query = self._tracer.get_query(source)
-        is_repeated = sum(self._tracer.get_query(one) is query for one in iter_sources(select)) > 1
-        if is_repeated and any(join.get("ref_type") == "NATURAL" for join in iter_joins(select)):
-            return None  # The join would compare the hidden columns too.
-        if all(one is not source for one in iter_sources(select, is_output=True)):
+    def _list_keys(self, select: Relation, time: Column) -> list[Json]:
+        if time.merged:
+            sides = filter(None, (self._list_keys(select, one) for one in time.merged))
+            # After a full join, the side that supplies the time differs from row to row.
+            pairs = zip(*islice(sides, len(time.inputs)), strict=True)
+            return [{"class": "OPERATOR", "type": "OPERATOR_COALESCE", "children": [*one]} for one in pairs]
+        if (source := time.source) is None:
+            if time.query is not select:
+                return []
+            return (
+                self._list_keys(select, time.inputs[0])
+                if time.inputs
+                else self._find_keys(select, time.expression or {})
+            )
+        if source.reader is not select or (time.stored and time.stored.stored != TIME):
             return []
-        expressions = list_expressions(select, [name for name in CLAUSES if name != "modifiers"])
-        ordering = [one for one in list_expressions(select, ["modifiers"]) if "expr" in one]
+        results = [*time.inputs]
+        for one in results:
+            results += one.inputs if one.query and one.query.operands else ()
+        times = {one.query: one for one in results}
+
+        def find(query: Relation) -> list[Json]:
+            return self._list_keys(query, times[query]) if query in times else []
+
+        return self._pass_on(source, results[0] if results else time, EVENT_ORDER[1:], find)
+
+    def _pass_on(
+        self, source: Source, key: Column | Relation, stored: Sequence[str], find: Callable[[Relation], list[Json]]
+    ) -> list[Json]:
+        """Return references to built-in columns of a source. A subquery gets them from `find`, once for each key."""
+        query = source.relation
+        if query.table:
+            self._hidden[key] = [
+                one.name for one in source.columns.values() if one.stored and one.stored.stored in stored
+            ]
+        elif key not in self._hidden:
+            self._hidden[key], operands = (), _list_operands(query)
+            names = [f"{name} (tie {len(self._hidden)})" for name in stored]
+            stars = [*map(self._find_stars, query.readers)]
+            if None in stars or not all(keeps_rows(one.node) for one in operands):
+                return []
+            if not all((values := {one: find(one) for one in operands if not one.operands}).values()):
+                return []
+            for select, own in values.items():
+                items = (one | {"alias": name} for one, name in zip(own, names, strict=True))
+                get_nodes(select.node, "select_list").extend(items)
+            for star in {id(star): star for found in stars for star in found or ()}.values():
+                _exclude(star, names)
+            self._hidden[key] = names
+        self._is_changed |= bool(self._hidden[key])
+        return [make_reference(name, source.alias) for name in self._hidden[key]]
+
+    def _find_stars(self, source: Source) -> list[Json] | None:
+        """Return the stars that include a source's columns, or None if further columns could not be hidden."""
+        select, alias = source.reader.node, fold_name(source.alias) or "unnamed_subquery"
+        uses = {node.get("class") or node.get("type") for node, one in self._binding.whole_rows if one is source}
+        # A natural join of a query with itself would compare the hidden columns too.
+        is_repeated = sum(one.reader is source.reader for one in source.relation.readers) > 1
+        if uses - {"STAR", "JOIN"} or (is_repeated and "JOIN" in uses):
+            return None
+        if source not in source.reader.sources:
+            return []
+        expressions = [*iter_expressions([*map(select.get, _CLAUSES)], lambda _: False)]
+        ordering = [one for one in iter_expressions(select.get("modifiers"), lambda _: False) if "expr" in one]
         items = {*map(id, get_nodes(select, "select_list"))}
         # The alias of a pattern can refer to its groups.
         has_groups = any("\\" in get_text(one, "alias") for one in expressions)
@@ -241,53 +273,50 @@ class _TieBreaker:
                 return None
         return [one for one in stars.values() if fold_name(get_text(one, "relation_name")) in {"", alias}]
 
-    @cached_property
-    def _unqualified_names(self) -> set[str]:
-        paths = [get_strings(node, "column_names") for node in self._tracer.nodes]
-        return {fold_name(path[0]) for path in paths if len(path) == 1}
-
-    @cached_property
-    def _readers(self) -> dict[int, list[tuple[Json, Json]]]:
-        """The uses of each subquery and CTE, with the SELECT that reads it. That is empty for the input of a PIVOT."""
-        selects = {id(source): select for select in self._tracer.selects for source in iter_sources(select)}
-        readers: dict[int, list[tuple[Json, Json]]] = {}
-        for source in self._tracer.nodes:
-            if "class" not in source and (query := self._tracer.get_query(source)):
-                readers.setdefault(id(query), []).append((selects.get(id(source), {}), source))
-        return readers
-
-    def _find_asof_condition(self, select: Json, join: Json) -> Json:
+    def _find_asof_condition(self, select: Relation, join: Join) -> Json:
         """Return the condition that keeps one of the rows between which an ASOF join cannot choose, or an empty node.
 
         That is the last one in event order if the join looks back in time, and otherwise the first.
         """
-        right, tracer = get_node(join, "right"), self._tracer
-        using = [make_reference(get_alias(right), name) for name in get_strings(join, "using_columns")]
-        origins = {id(one): tracer.trace_in(right, fold_name(get_strings(one, "column_names")[-1])) for one in using}
-        columns, times = [*using], [(one, True) for one in using[-1:]]
-        for one in iter_expressions(join.get("condition")):
-            if one["class"] == "COLUMN_REF" and (origin := tracer.trace(select, one)) and origin.source is right:
-                origins[id(one)] = origin
-                columns.append(one)
-            elif _may_read(one, right) and tracer.trace(select, one) is None:
+        right, binding = join.right[0], self._binding
+        if right.node is not join.node["right"] or join.node.get("join_type") not in {"INNER", "LEFT"}:
+            return {}
+        columns, times = [*join.using], list[tuple[Column | None, bool]]((one, True) for one in join.using[-1:])
+        for one in iter_expressions(join.node.get("condition")):
+            column = binding.columns.get(id(one)) or binding.receivers.get(id(one))
+            is_unknown = column is None or not (column.source or column.merged or right.is_exact)
+            if one["class"] == "SUBQUERY" or (get_path(one) and is_unknown):
                 return {}
+            columns += [column] if column and column.source is right else []
             if (is_later := _LATER_LEFT.get(get_text(one, "type"))) is not None:
-                times += [(get_node(one, "right"), is_later), (get_node(one, "left"), not is_later)]
-        for time, looks_back in times if join.get("join_type") in {"INNER", "LEFT"} else ():
-            if (origin := origins.get(id(_unwrap_time(time)))) is not None and (keys := self._list_keys(origin)):
+                sides = (binding.resolve(_unwrap_time(get_node(one, side))) for side in ("right", "left"))
+                times += zip(sides, (is_later, not is_later), strict=True)
+        for time, looks_back in times:
+            if time and time.source is right and (keys := self._list_keys(select, time)):
+                partitions = [make_reference(one.name, right.alias) for one in columns]
                 order = {"type": "DESCENDING" if looks_back else "ASCENDING", "null_order": "ORDER_DEFAULT"}
                 rank = make_call("row_number") | _DEFAULT_FRAME | {"class": "WINDOW", "type": "WINDOW_ROW_NUMBER"}
                 del rank["order_bys"]
-                rank |= {"partitions": deepcopy(columns), "orders": [order | {"expression": key} for key in keys]}
+                rank |= {"partitions": partitions, "orders": [order | {"expression": key} for key in keys]}
                 return {"class": "COMPARISON", "type": "COMPARE_EQUAL", "left": rank, "right": make_integer(1)}
         return {}
 
 
-def _may_read(expression: Json, source: Json) -> bool:
-    """Return whether an expression itself, without its operands, may read a column of a source."""
-    names = [*map(fold_name, get_strings(expression, "column_names"))]
-    is_column = len(names) == 1 or fold_name(get_alias(source)) in names
-    return is_column or expression["class"] == "SUBQUERY" or "schema" in expression
+def _list_calls(select: Relation) -> list[Json]:
+    """Return the calls that may get an order. In a grouped SELECT, windows see the groups instead of a topic's rows."""
+    calls = [one for one in select.expressions if one["class"] in {"FUNCTION", "WINDOW"}]
+    named = {*map(id, walk([*filter(_is_named_after_arguments, calls)]))}
+    return [
+        one for one in calls if id(one) not in named and (one["class"] == "FUNCTION" or not is_grouped(select.node))
+    ]
+
+
+def _list_operands(query: Relation) -> list[Relation]:
+    """Return a query and, if it is a set operation, its operands at every depth."""
+    found = [query]
+    for one in found:
+        found += one.operands
+    return found
 
 
 def _unwrap_time(expression: Json) -> Json:
@@ -313,7 +342,7 @@ def _unwrap_time(expression: Json) -> Json:
 def _exclude(star: Json, names: Sequence[str]) -> None:
     """Hide columns from a star. `COLUMNS('pattern')` cannot exclude any, so it becomes a filter of a star that can."""
     if "expr" in star:
-        column, pattern = make_reference("", "name"), get_node(star, "expr")
+        column, pattern = make_reference("name"), get_node(star, "expr")
         test: Json = {"class": "LAMBDA", "type": "LAMBDA", "syntax_type": "LAMBDA_KEYWORD", "lhs": column}
         test |= {"expr": make_call("regexp_matches", column, pattern)}
         star["expr"] = make_call("list_filter", {"class": "STAR", "type": "STAR", "exclude_list": [*names]}, test)
@@ -323,19 +352,6 @@ def _exclude(star: Json, names: Sequence[str]) -> None:
 
 def _get_name(call: Json) -> str:
     return "" if "schema" in call else fold_name(get_text(call, "function_name"))
-
-
-def _is_grouped(select: Json) -> bool:
-    return "group_sets" in select or select.get("aggregate_handling") != "STANDARD_HANDLING"
-
-
-def _keeps_rows(query: Json) -> bool:
-    """Return whether each result row is one input row. A SELECT that only aggregates has no column `_ts` anyway."""
-    if query.get("type") == "SET_OPERATION_NODE":
-        return query.get("setop_type") in {"UNION", "UNION_BY_NAME"} and query.get("setop_all", True) is True
-    modifiers = get_nodes(query, "modifiers")
-    is_distinct = any(one.get("type") == "DISTINCT_MODIFIER" and "distinct_on_targets" not in one for one in modifiers)
-    return query.get("type") == "SELECT_NODE" and not is_distinct and not _is_grouped(query)
 
 
 def _depends_on_peers(window: Json) -> bool:

@@ -1,4 +1,4 @@
-"""The macros that `time_rewriting.py` adds to statements. The SQL worker defines them."""
+"""The macros that the passes add to statements. The SQL worker defines them."""
 
 from typing import Final
 

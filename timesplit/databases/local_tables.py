@@ -5,12 +5,12 @@ The node gets an ordinary statement, so this works in the same way for embedded 
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
-import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 
+from gateway.sql.lexer import iter_tokens
 from gateway.sql.quoting import quote_literal, quote_name
 from store.model.schema import AttributeType
 
@@ -30,11 +30,7 @@ _SQL_TYPES: Final[Mapping[AttributeType | None, str]] = {
     AttributeType.BOOLEAN: "BOOLEAN",
     AttributeType.TIMESTAMP: "TIMESTAMPTZ",
 }
-_GAP: Final = r"(?>\s++|--[^\n]*+|/\*.*?\*/)*+"
-_START: Final = re.compile(
-    rf"{_GAP}(?:(?:EXPLAIN|ANALYZE|DESCRIBE|SUMMARIZE)\b{_GAP})*(?P<with>WITH\b(?:{_GAP}RECURSIVE\b)?)?",
-    re.IGNORECASE | re.DOTALL,
-)
+_PREFIXES: Final = frozenset(("explain", "analyze", "describe", "summarize"))
 
 
 def add_local_tables(statement: str, tables: Mapping[str, Frame | ArrowSource]) -> str:
@@ -42,10 +38,13 @@ def add_local_tables(statement: str, tables: Mapping[str, Frame | ArrowSource]) 
     definitions = ", ".join(f"{quote_name(name)} AS ({_format_table(name, one)})" for name, one in tables.items())
     if len(orjson.dumps(definitions)) > TABLES_BYTES_MAX:
         raise _make_size_error()
-    start = _START.match(statement)
-    assert start is not None, "every part of the pattern is optional"
-    clause = f" {definitions},\n" if start["with"] else f" WITH {definitions}\n"
-    return statement[: start.end()] + clause + statement[start.end() :]
+    end, has_ctes = 0, False
+    for token in iter_tokens(statement):
+        if (word := token[0].lower()) not in ({"recursive"} if has_ctes else {"with", *_PREFIXES}):
+            break
+        end, has_ctes = token.end(), word not in _PREFIXES
+    clause = f" {definitions},\n" if has_ctes else f" WITH {definitions}\n"
+    return statement[:end] + clause + statement[end:]
 
 
 def _format_table(name: str, given: object) -> str:

@@ -21,6 +21,7 @@ from store.model.fields import AttributeType, Field
 from store.model.name_suggestions import NAME_CHARACTERS_MAX, SIMILARITY_MIN
 from store.model.schema import alter_schema
 
+from ..bindings import HiddenName
 from ..column_hints import TIME_HINT, TIME_NAMES
 from ..quoting import quote_name
 from .decoder import FaultCount, Misfit, RecordDecoder
@@ -162,13 +163,25 @@ def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Itera
             yield _make_warning(search.decoder, "missing", [column], replace(fault, cause=cause), message)
 
 
-def warn_shadowed(search: FieldSearch, name: str, table: str) -> TopicWarning:
-    cause = f"{name} refers to an alias or an outer column, and not to the field of topic {search.decoder.topic.name!r}"
+def warn_hidden(topic: str, hidden: HiddenName) -> TopicWarning:
+    name = hidden.name
+    cause = f"{name} refers to an alias or to a column of another table, and not to the field of topic {topic!r}"
     message = (
-        f"The name {cause}. Once the field is declared, it will refer to that. For the field, write"
-        f" {quote_name(table)}.{name}. Otherwise, rename the alias or qualify the column."
+        f"The name {cause}. For the field, write {quote_name(hidden.qualifier or 'SUBQUERY')}.{name}. Otherwise, rename"
+        " the alias or qualify the column."
     )
-    return _make_warning(search.decoder, "missing", [name], FaultCount(cause=cause), message)
+    return TopicWarning(
+        topic=topic, problem="missing", columns=[name], count=0, total=0, partition=-1, offset=-1, cause=cause,
+        message=message,
+    )  # fmt: skip
+
+
+def describe_other_case(topic: str, hidden: HiddenName) -> str:
+    command = topics_command("alter", topic, ["--attribute", f"NAME=TYPE from {hidden.name}"])
+    return (
+        f"Topic {topic!r} has the field {hidden.name}, but that name would read the attribute {hidden.attribute},"
+        f" because SQL ignores case. Write {quote_name(hidden.attribute)}, or give the field another name: {command}"
+    )
 
 
 def warn_slow(decoder: RecordDecoder, fields: Mapping[str, Field]) -> TopicWarning:

@@ -8,33 +8,31 @@ from typing import Final
 from sharding.api.consistency import Finality
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
-from sharding.api.topics import Topic
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError
 from store.inspection.evolution_warnings import find_evolution_warnings
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
 from store.model.fields import Field
+from store.model.schema import Schema
 from store.query.planner import ScanPlan
 
 from ...history.snapshots import release_snapshots, take_snapshots
+from ..binder import USER
+from ..bindings import Binding, Candidate, Need, Reference
 from ..column_hints import find_unknown_name
-from ..constant_times import StatementInputs
-from ..cte_scopes import fold_name
 from ..execution import StatementExecutor
 from ..statement import Statement
-from ..time_pruning import find_time_ranges
+from ..syntax_tree import fold_name
 from .decoder import RecordDecoder, add_attributes
 from .messages import (
     describe_unknown,
     iter_fault_warnings,
     iter_spelling_warnings,
-    warn_shadowed,
     warn_slow,
     warn_type,
 )
 from .rewriting import NamedField, RewrittenStatement, add_fields, find_providers
-from .scopes import USER, Candidate, Need, Reference, StatementNames
 from .search import SEARCHED, FieldSearch
 from .short_names import ShortName, bind_short_names, find_short_name
 from .source import FieldSource, MisfitError
@@ -47,7 +45,7 @@ SLOW_RECORDS_MIN: Final = 100_000
 class FieldResolver:
     """The undeclared fields of one statement. With `is_exhaustive`, their types are checked against every record."""
 
-    def __init__(self, node: NodeApi, statement: Statement, names: StatementNames, *, is_exhaustive: bool) -> None:
+    def __init__(self, node: NodeApi, statement: Statement, names: Binding, *, is_exhaustive: bool) -> None:
         self._node = node
         self._statement = statement
         self._names = names
@@ -63,17 +61,17 @@ class FieldResolver:
         self,
         snapshots: Mapping[str, StreamSnapshot],
         spans: Mapping[str, TimeRange],
-        inputs: StatementInputs,
         executor: StatementExecutor,
-    ) -> tuple[Statement, Mapping[str, TimeRange]]:
-        """Find the fields in the topics' snapshots, and return the statement with them and its tables' time ranges.
+    ) -> Statement:
+        """Find the fields in the topics' snapshots, and return the statement with them.
 
         `spans` has the time ranges of the snapshots. A name that is not found stays as it is, for DuckDB to bind or
         reject. Raises: the errors of an event query.
         """
         await executor.run(lambda _: self._find(snapshots, spans))
         # A time range may lack a field, or have no events at all.
-        if wider := {topic: ALL_TIME for topic in self._group_missing() if spans[topic] != ALL_TIME}:
+        unsure = [*self._group_missing(), *(topic for topic, one in self._searches.items() if one.list_respelled())]
+        if wider := {topic: ALL_TIME for topic in unsure if spans[topic] != ALL_TIME}:
             whole = await take_snapshots(self._node, wider, Finality.NO_ATTRIBUTES)
             try:
                 await executor.run(lambda _: self._find(whole, wider))
@@ -81,20 +79,14 @@ class FieldResolver:
                 release_snapshots(whole.values())
         with self.explain_errors():
             await executor.run(lambda _: self._rewrite(snapshots, spans))
-        statement = self._rewritten.statement
-        return statement, await executor.run(lambda _: find_time_ranges(statement.tree, inputs))
+        return self._rewritten.statement
 
-    def extend_topics(self) -> dict[str, Topic]:
-        """Return the topic of each table that has fields, with those in its schema."""
-        topics = {table: self._get_search(table).decoder.topic for table in self._rewritten.columns}
-        return {
-            table: replace(one, schema=add_attributes(one.schema, self._get_fields(table)))
-            for table, one in topics.items()
-        }
+    def extend_schema(self, table: str, schema: Schema | None) -> Schema | None:
+        return add_attributes(schema, fields) if (fields := self.get_fields(table)) else schema
 
     def extend_scan(self, table: str, scan: ScanPlan, span: TimeRange) -> ScanPlan:
         """Return the events of a table with its fields, if it has any."""
-        if not (fields := self._get_fields(table)):
+        if not (fields := self.get_fields(table)):
             return scan
         source = FieldSource(scan, span, self._get_search(table).decoder, fields)
         self._sources.append((self._rewritten.statement.tables[table], source))
@@ -152,6 +144,8 @@ class FieldResolver:
         for topic in snapshots:
             if names := self._group_missing().get(topic):
                 self._searches[topic].search(snapshots[topic].scan_plan, spans[topic], names)
+            if topic in self._searches:
+                self._searches[topic].prefer_exact(snapshots[topic].scan_plan, spans[topic])
 
     def _rewrite(self, snapshots: Mapping[str, StreamSnapshot], spans: Mapping[str, TimeRange]) -> None:
         for search in self._searches.values():
@@ -207,14 +201,14 @@ class FieldResolver:
 
     def _group_missing(self) -> dict[str, set[str]]:
         def is_missing(one: Reference) -> bool:
-            return one.need is Need.REQUIRED and not self._find_providers(one._replace(levels=one.levels[:1]))
+            return one.need is not Need.OPTIONAL and not self._find_providers(one._replace(levels=one.levels[:1]))
 
         return self._group_sought(is_missing)
 
     def _get_search(self, table: str) -> FieldSearch:
         return self._searches[self._rewritten.statement.tables[table]]
 
-    def _get_fields(self, table: str) -> dict[str, Field]:
+    def get_fields(self, table: str) -> dict[str, Field]:
         columns = self._rewritten.columns.get(table, {})
         return {column: self._get_search(table).found[name].field for column, name in columns.items()}
 
@@ -225,21 +219,11 @@ class FieldResolver:
         return [*{name: None for one in self._list_tables(topic) for name in self._rewritten.columns[one].values()}]
 
     def _list_topic_fields(self, topic: str) -> dict[str, Field]:
-        return {column: field for one in self._list_tables(topic) for column, field in self._get_fields(one).items()}
+        return {column: field for one in self._list_tables(topic) for column, field in self.get_fields(one).items()}
 
     def _iter_name_warnings(self) -> Iterator[TopicWarning]:
         for topic, search in self._searches.items():
             yield from filter(None, (warn_type(search, one) for one in self._list_used_names(topic)))
-        shadowed = {
-            (self._statement.tables[table], candidate.name): candidate.item.alias
-            for one in self._names.references
-            if one.need is Need.SHADOWED
-            for candidate, _ in self._find_providers(one)
-            for table in candidate.item.relation.tables
-        }
-        for (topic, name), alias in shadowed.items():
-            if name in self._searches[topic].found and name not in self._list_used_names(topic):
-                yield warn_shadowed(self._searches[topic], name, alias)
 
     def _find_unknown(self, message: str) -> Reference | None:
         """Return the reference without a field that an error of DuckDB is about, if any."""

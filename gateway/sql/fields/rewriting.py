@@ -11,11 +11,11 @@ from typing import NamedTuple, cast
 from store.errors import InvalidQueryError
 from store.model.fields import Field
 
-from ..cte_scopes import fold_name
-from ..pushdown.scopes import make_column_ref
+from ..binder import qualify_column
+from ..bindings import Binding, Candidate, Reference, Relation, Source, Star
+from ..expressions import make_reference
 from ..statement import Statement
-from ..syntax_tree import Json, get_nodes, get_text, walk
-from .scopes import Candidate, FromItem, Need, Reference, Relation, Star, StatementNames, qualify_column, set_path
+from ..syntax_tree import Json, fold_name, get_nodes, get_text, set_path, walk
 
 
 class NamedField(NamedTuple):
@@ -44,11 +44,11 @@ def find_providers(reference: Reference, lookup: FieldLookup) -> list[tuple[Cand
     return []
 
 
-def add_fields(statement: Statement, names: StatementNames, lookup: FieldLookup) -> RewrittenStatement:
+def add_fields(statement: Statement, names: Binding, lookup: FieldLookup) -> RewrittenStatement:
     """Rewrite the statement's tree in place for the references that have a field. Raises: InvalidQueryError."""
     rewriter, bound = _Rewriter(statement.tree, lookup), set[int]()
     for reference in names.references:
-        providers = [] if reference.need is Need.SHADOWED else find_providers(reference, lookup)
+        providers = find_providers(reference, lookup)
         for candidate, named in providers:
             column = rewriter.choose_column(named.name)
             rewriter.add_column(candidate.item.relation, column, candidate.name)
@@ -68,7 +68,7 @@ def add_fields(statement: Statement, names: StatementNames, lookup: FieldLookup)
         rewriter.exclude_added(star)
     tables, columns, latest = dict(statement.tables), dict[str, Mapping[str, str]](), {*statement.latest}
     for relation, added in rewriter.added.items():
-        if relation.table is not None:
+        if relation.table:
             name = rewriter.make_name(f"{relation.table} (with fields)")
             relation.node.setdefault("alias", relation.table)
             relation.node.update(table_name=name, qualified_name={"path": [name]})
@@ -81,7 +81,7 @@ def add_fields(statement: Statement, names: StatementNames, lookup: FieldLookup)
     return RewrittenStatement(rewritten, columns)
 
 
-def _find_field(item: FromItem, name: str, lookup: FieldLookup) -> NamedField | None:
+def _find_field(item: Source, name: str, lookup: FieldLookup) -> NamedField | None:
     return next(filter(None, (lookup(table, name) for table in sorted(item.relation.tables))), None)
 
 
@@ -108,8 +108,8 @@ class _Rewriter:
         for one in origins:
             self.add_column(one.relation, column, name)
         if origins:
-            item = make_column_ref(column)
-            if relation.is_join and len(origins) == 1:
+            item = make_reference(column)
+            if len(relation.sources) > 1 and len(origins) == 1:
                 set_path(item, [self._get_alias(origins[0]), column])
             get_nodes(relation.node, "select_list").append(item)
 
@@ -133,7 +133,7 @@ class _Rewriter:
         self._taken.add(fold_name(unique))
         return unique
 
-    def _get_alias(self, item: FromItem) -> str:
+    def _get_alias(self, item: Source) -> str:
         if not item.alias and "alias" not in item.node:
             item.node["alias"] = self.make_name("subquery")
         return item.alias or get_text(item.node, "alias")

@@ -35,7 +35,7 @@ from store.query.arrow_results import EventsStream
 from store.query.planner import PlanCounts, ScanPlan, data_span, intersect
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
-from ..cte_scopes import fold_name
+from ..syntax_tree import fold_name
 from .decoder import PAYLOAD, FaultCount, FaultCounts, Misfit, RecordDecoder
 from .fidelity import DIFFERENT, NUMBER, Fidelity
 from .rewriting import NamedField
@@ -76,6 +76,7 @@ VERIFIED: Final = Limit(100_000, 64 << 20)
 UNLIMITED: Final = Limit(None, float("inf"))
 HITS_MAX: Final = 20
 """The number of records from which the type of a field is inferred that only the search has found."""
+LISTED_NAMES_MAX: Final = 4_096
 SPELLINGS_MAX: Final = 8
 _ANY_FIELD: Final = {"any": Field(AttributeType.LONG, FieldPath(("",)))}
 
@@ -158,6 +159,25 @@ class FieldSearch:
             self.seen.update((join_path(path), None) for path in paths if is_declarable(path))
         self.searched_count = max(self.searched_count, count)
         self.is_exhausted &= not SEARCHED.is_reached(count, size_bytes)
+
+    def list_respelled(self) -> list[str]:
+        """Return the names that have been found only in another case."""
+        return [name for name, one in (self._null_only | self.found).items() if one.name != name]
+
+    def prefer_exact(self, scan: ScanPlan, span: TimeRange) -> None:
+        """Replace each field that has been found in another case, if the newest records have the name as it is."""
+        probes = {path.text: (name, path) for name in self.list_respelled() for path in self._list_paths(name)}
+        fields = {key: Field(AttributeType.JSON, path) for key, (_, path) in probes.items()}
+        for batch in _read(scan, span, SEARCHED) if probes else ():
+            for key, column in self.decoder.decode(batch, fields).columns.items():
+                rows = range(len(batch)) if column.is_null is None else np.flatnonzero(~column.is_null).tolist()
+                if rows and (name := probes[key][0]) in self.list_respelled():
+                    for known in (self.found, self.mixed, self.spellings):
+                        known.pop(name, None)
+                    self.numeric.discard(name)
+                    self._infer(self.decoder.make_sample([*self.decoder.iter_records(batch, rows[:HITS_MAX])]), [name])
+            if not self.list_respelled():
+                break
 
     def accept_null_fields(self) -> None:
         """Take the fields that the records have, but only with the value null, as text."""
@@ -291,6 +311,20 @@ class FieldSearch:
         return [one for one in dict.fromkeys(paths) if len(one.steps) <= PATH_STEPS_MAX and is_declarable(one)]
 
 
+def list_newest_names(decoder: RecordDecoder, scan: ScanPlan, span: TimeRange) -> set[str]:
+    """Return the names of the fields in the newest records of a time range, without waiting for writer schemas."""
+    records = [one for batch in _read(scan, span, NEWEST) for one in decoder.iter_records(batch, range(len(batch)))]
+    sample, paths = decoder.make_sample(records), set[tuple[str, ...]]()
+    documents = [as_object(sample.read(at)) or {} for at in range(len(sample))]
+    payloads = [one.get(ENVELOPE_PAYLOAD) if find_envelope_type(one) else one for one in documents]
+    pending: list[tuple[tuple[str, ...], object]] = [((), one) for one in payloads]
+    while pending and len(paths) < LISTED_NAMES_MAX:
+        path, value = pending.pop()
+        paths.add(path)
+        pending += [((*path, name), one) for name, one in (as_object(value) or {}).items()]
+    return {join_path(FieldPath(one)) for one in paths if one}
+
+
 def _read(
     scan: ScanPlan, span: TimeRange, limit: Limit, order: Order = Order.TIME_DESCENDING
 ) -> Iterator[pa.RecordBatch]:
@@ -361,7 +395,8 @@ def _reads_text_as_numbers(field: Field, values: Sequence[object]) -> bool:
 
 
 def join_path(path: FieldPath) -> str:
-    return ".".join(map(str, path.steps)) if all(isinstance(one, str) for one in path.steps) else path.text
+    is_plain = all(isinstance(one, str) and ("." not in one or len(path.steps) == 1) for one in path.steps)
+    return ".".join(map(str, path.steps)) if is_plain else path.text
 
 
 def _respell(name: str, path: FieldPath) -> str:

@@ -10,10 +10,9 @@ from typing import NamedTuple
 from store.decoding.connect_types import ENVELOPE_PAYLOAD
 from store.model.schema import Schema
 
-from ..cte_scopes import fold_name
+from ..bindings import Candidate, Need, Reference
 from ..statement import Statement
-from ..syntax_tree import Json, get_nodes, get_text, walk
-from .scopes import Candidate, Need, Reference, set_path
+from ..syntax_tree import Json, fold_name, get_nodes, get_text, set_path, walk
 
 _PREFIX = f"{ENVELOPE_PAYLOAD}."
 
@@ -26,9 +25,9 @@ class ShortName(NamedTuple):
 
 def find_short_name(reference: Reference, candidate: Candidate, schema: Schema | None) -> ShortName | None:
     """Return the attribute that a reference abbreviates, if it is an expression that reads the topic directly."""
-    if schema is None or reference.need is not Need.REQUIRED:
+    if schema is None or reference.need is Need.OPTIONAL:
         return None
-    if candidate.item.relation.table is None or "class" not in reference.node:
+    if not candidate.item.relation.table or "class" not in reference.node:
         return None
     name = fold_name(_PREFIX + candidate.name)
     return next(
@@ -43,7 +42,7 @@ def bind_short_names(statement: Statement, names: Sequence[ShortName]) -> Statem
     scopes = [one for one in walk(statement.tree) if get_text(one, "type") in {"SELECT_NODE", "JOIN"}]
     selected = {id(item) for one in scopes for item in get_nodes(one, "select_list")}
     for node, candidate, column in names:
-        if id(node) in selected and "column_names" in node and not node.get("alias"):
+        if id(node) in selected and node["class"] == "COLUMN_REF" and not node.get("alias"):
             node["alias"] = column[len(_PREFIX) :]
         set_path(node, [candidate.item.alias, column] if len(scopes) > 1 else [column])
     used = statement.columns and statement.columns | {one.column.lower() for one in names}

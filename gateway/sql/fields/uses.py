@@ -11,9 +11,8 @@ from typing import Final
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 
 from ..constant_times import get_arguments
-from ..cte_scopes import fold_name
 from ..json_arguments import FUNCTIONS as JSON_FUNCTIONS
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+from ..syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text, walk
 
 _ARITHMETIC: Final = re.compile(
     r"[-+*/%^]+|abs|f?sum|f?avg|mean|median|round|floor|ceil(ing)?|trunc|sign|sqrt|pow(er)?|exp|ln|log\d*|product|corr"

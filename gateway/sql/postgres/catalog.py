@@ -94,7 +94,7 @@ class Catalog:
 
     def _iter_columns(self) -> Iterator[tuple[str, int, str, PgType]]:
         for name, topic in self._topics.items():
-            for position, field in enumerate(table_schema(topic), 1):
+            for position, field in enumerate(table_schema(topic.schema), 1):
                 yield name, position, field.name, from_arrow(field.type)
 
     def _list_classes(self) -> Rows:
@@ -102,7 +102,7 @@ class Catalog:
             yield {
                 "oid": self.oids[name], "relname": name, "relnamespace": NAMESPACES[SCHEMA], "relowner": _OWNER_OID,
                 "relkind": "m" if name in self.view_queries else "r", "relpersistence": "p", "relreplident": "d",
-                "relispopulated": True, "reltuples": -1, "relnatts": len(table_schema(topic)),
+                "relispopulated": True, "reltuples": -1, "relnatts": len(table_schema(topic.schema)),
             }  # fmt: skip
 
     def _list_attributes(self) -> Rows:

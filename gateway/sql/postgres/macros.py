@@ -9,7 +9,7 @@ from typing import Final
 
 from ..process import SqlConnection
 from ..quoting import quote_literal, quote_name
-from ..syntax_tree import Json, get_strings, get_text, walk
+from ..syntax_tree import Json, get_bare_name, get_text, walk
 from .catalog import NAMESPACES, OWNER, Catalog
 from .dialect import DATABASE, SCHEMA, SERVER_VERSION
 from .system_tables import COLUMNS
@@ -135,7 +135,7 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
 
 def list_macros(tree: Json) -> frozenset[str]:
     """Return the macros that a statement may call. A name such as `current_user` parses as a column."""
-    names = {get_text(node, "function_name") or ".".join(get_strings(node, "column_names")) for node in walk(tree)}
+    names = {get_text(node, "function_name") or get_bare_name(node) for node in walk(tree)}
     return frozenset(MACROS.keys() & map(str.lower, names))
 
 

@@ -10,8 +10,9 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from ..expressions import make_cast, make_integer
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+from ..constant_times import get_arguments
+from ..expressions import get_string, make_call, make_cast, make_integer, make_string, replace_node
+from ..syntax_tree import Json, get_node, get_nodes, get_path, get_strings, get_text, walk
 
 _FUNCTIONS: Final = {
     "~": "regexp_matches",
@@ -93,7 +94,7 @@ def _name_results(select: Json) -> bool:
     if not items:
         return False
     clauses = [select.get(one) for one in ("select_list", "where_clause", "having", "qualify")]
-    used = {path[0].lower() for node in walk(clauses) if (path := get_strings(node, "column_names"))}
+    used = {path[0].lower() for node in walk(clauses) if (path := get_path(node))}
     for item, name in items:
         if name not in used:
             item["alias"] = name
@@ -113,7 +114,7 @@ def _derive_name(item: Json) -> str | None:
 def _remove_collation(node: Json) -> bool:
     is_changed = False
     while get_text(node, "collation").lower().removeprefix("pg_catalog.") in {"default", "c", "posix"}:
-        _replace(node, get_node(node, "child"))
+        replace_node(node, get_node(node, "child"))
         is_changed = True
     return is_changed
 
@@ -129,19 +130,19 @@ def _remove_schema(node: Json) -> bool:
 
 
 def _rewrite_function(node: Json) -> bool:
-    name, arguments = get_text(node, "function_name").lower(), _get_arguments(node)
+    name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
     if "schema" in node or (name == "~" and len(arguments) != 2):
         return False
     if name == "!~":
-        _replace(node, {"class": "OPERATOR", "type": "OPERATOR_NOT", "children": [_call("~", arguments)]})
+        replace_node(node, {"class": "OPERATOR", "type": "OPERATOR_NOT", "children": [_call("~", arguments)]})
         return True
     if name in _LIKE_FUNCTIONS and len(arguments) == 2:
-        if (pattern := _read_string(arguments[1])) is not None and "\\" not in pattern:
+        if (pattern := get_string(arguments[1])) is not None and "\\" not in pattern:
             return False
-        _replace(node, _call(_LIKE_FUNCTIONS[name], [*arguments, _make_string("\\")]))
+        replace_node(node, _call(_LIKE_FUNCTIONS[name], [*arguments, make_string("\\")]))
         return True
-    if len(arguments) == 2 and (kind := _ISO_FORMATS.get((name, _read_string(arguments[1]) or ""))):
-        _replace(node, make_cast(arguments[0], kind))
+    if len(arguments) == 2 and (kind := _ISO_FORMATS.get((name, get_string(arguments[1]) or ""))):
+        replace_node(node, make_cast(arguments[0], kind))
         return True
     if name not in _FUNCTIONS:
         return False
@@ -152,17 +153,17 @@ def _rewrite_function(node: Json) -> bool:
 
 def _rewrite_namesake(node: Json) -> bool:
     """Rewrite a call that DuckDB accepts, but for which it returns another result. Raises: InvalidQueryError."""
-    name, arguments = get_text(node, "function_name").lower(), _get_arguments(node)
+    name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
     if name == "regexp_full_match" and _is_infix(node):
         raise InvalidQueryError("SIMILAR TO is not supported. Use LIKE, or ~ with a regular expression.")
-    if len(arguments) < 2 or (first := _read_string(arguments[0])) is None:
+    if len(arguments) < 2 or (first := get_string(arguments[0])) is None:
         return False
     if name == "format" and "{" not in first:
-        _replace(node, _call("printf", [arguments[0], *(_call("concat", [one]) for one in arguments[1:])]))
+        replace_node(node, _call("printf", [arguments[0], *(_call("concat", [one]) for one in arguments[1:])]))
         return True
     if name == "date_part" and (unit_us := _US_PER_PART.get(first.lower().removesuffix("s"))):
-        us = _call(name, [_make_string("microseconds"), *arguments[1:]])
-        _replace(node, _call("/", [us, make_integer(unit_us)]) | {"is_operator": True})
+        us = _call(name, [make_string("microseconds"), *arguments[1:]])
+        replace_node(node, _call("/", [us, make_integer(unit_us)]) | {"is_operator": True})
         return True
     return False
 
@@ -173,7 +174,7 @@ def _unnest_series(item: Json) -> bool:
         item = get_node(item, "child")
     if get_text(item, "function_name").lower() != "generate_series":
         return False
-    _replace(item, _call("unnest", [_call("generate_series", _get_arguments(item))]))
+    replace_node(item, _call("unnest", [_call("generate_series", get_arguments(item))]))
     return True
 
 
@@ -200,7 +201,7 @@ def _rewrite_cast(node: Json) -> bool:
     if kind == "bytea" and child.get("class") in {"CONSTANT", "PARAMETER"}:
         return _rewrite_bytes(child)
     if kind in {*_OID_TYPES, "regproc", "bytea"}:
-        _replace(node, _call(f"postgres_{kind}", [child]))
+        replace_node(node, _call(f"postgres_{kind}", [child]))
         return True
     return False
 
@@ -209,7 +210,7 @@ def _show_name(node: Json) -> bool:
     """Make a cast such as `oid::regclass` give the object's name. Where it is not shown, it gives the OID."""
     if (kind := _get_cast_type(node)) not in _OID_TYPES:
         return False
-    _replace(node, _call(f"postgres_{kind}_name", [_call(f"postgres_{kind}", [get_node(node, "child")])]))
+    replace_node(node, _call(f"postgres_{kind}_name", [_call(f"postgres_{kind}", [get_node(node, "child")])]))
     return True
 
 
@@ -220,10 +221,10 @@ def _rewrite_any(node: Json) -> bool:
     items = get_nodes(select, "select_list") if is_bare else []
     if node.get("comparison_type") != "COMPARE_EQUAL" or len(items) != 1 or items[0].get("function_name") != "unnest":
         return False
-    if len(arguments := _get_arguments(items[0])) != 1 or (elements := _read_array(arguments[0])) is None:
+    if len(arguments := get_arguments(items[0])) != 1 or (elements := _read_array(arguments[0])) is None:
         return False
     is_in: Json = {"class": "OPERATOR", "type": "COMPARE_IN", "children": [node["child"], *elements]}
-    _replace(node, is_in if elements else _make_constant({"kind": "BOOLEAN", "text": "false"}))
+    replace_node(node, is_in if elements else _make_constant({"kind": "BOOLEAN", "text": "false"}))
     return True
 
 
@@ -244,14 +245,19 @@ def _rewrite_binary_comparison(node: Json) -> bool:
     operands = get_nodes(node, "children") or [
         get_node(node, one) for one in ("left", "right", "input", "lower", "upper")
     ]
-    if not any(name.lower() in _BINARY_COLUMNS for one in operands for name in get_strings(one, "column_names")[-1:]):
+    if not any(
+        name.lower() in _BINARY_COLUMNS
+        for one in operands
+        if one.get("class") == "COLUMN_REF"
+        for name in get_path(one)[-1:]
+    ):
         return False
     return sum(map(_rewrite_bytes, operands)) > 0
 
 
 def _rewrite_bytes(constant: Json) -> bool:
     r"""Convert a literal in one of the formats of `bytea` to that of a BLOB, in which `\x` starts a single byte."""
-    if (text := _read_string(constant)) is None or (text.isascii() and "\\" not in text):
+    if (text := get_string(constant)) is None or (text.isascii() and "\\" not in text):
         return False
     if found := _HEX.fullmatch(text):
         data = bytes.fromhex("".join(found[1].split()))
@@ -259,18 +265,18 @@ def _rewrite_bytes(constant: Json) -> bool:
         data = _ESCAPE.sub(lambda one: b"\\" if one[1] == b"\\" else bytes([int(one[1], 8)]), text.encode())
     else:
         return False
-    _replace(constant, _make_string("".join(f"\\x{byte:02X}" for byte in data)))
+    replace_node(constant, make_string("".join(f"\\x{byte:02X}" for byte in data)))
     return True
 
 
 def _read_array(node: Json) -> list[Json] | None:
     """Return the elements of a literal such as `'{1,"a b",NULL}'`, or None for any other expression."""
-    if (text := _read_string(node)) is None or not _ARRAY.fullmatch(text):
+    if (text := get_string(node)) is None or not _ARRAY.fullmatch(text):
         return None
     return [
         _make_constant({"kind": "NULL_LITERAL"})
         if bare.strip().upper() == "NULL"
-        else _make_string(bare.strip() or re.sub(r"(?s)\\(.)", r"\1", quoted))
+        else make_string(bare.strip() or re.sub(r"(?s)\\(.)", r"\1", quoted))
         for quoted, bare in _ELEMENT.findall(text[1:-1])
     ]
 
@@ -285,36 +291,9 @@ def _is_infix(call: Json) -> bool:
     return bool(positions) and min(positions) != call.get("query_location")
 
 
-def _get_arguments(function: Json) -> list[Json]:
-    return [get_node(one, "expression") for one in get_nodes(function, "arguments")]
-
-
-def _read_string(node: Json) -> str | None:
-    literal = get_node(node, "literal")
-    return get_text(literal, "text") if literal.get("kind") == "STRING" else None
-
-
 def _make_constant(literal: Json) -> Json:
     return {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": literal}
 
 
-def _make_string(text: str) -> Json:
-    return _make_constant({"kind": "STRING", "text": text})
-
-
 def _call(name: str, arguments: Sequence[Json]) -> Json:
-    return {
-        "class": "FUNCTION",
-        "type": "FUNCTION",
-        "function_name": name,
-        "order_bys": {"type": "ORDER_MODIFIER"},
-        "arguments": [{"expression": one} for one in arguments],
-        "qualified_name": {"path": [name]},
-    }
-
-
-def _replace(node: Json, other: Json) -> None:
-    """Replace an expression in place, and keep its alias."""
-    alias = {"alias": node["alias"]} if "alias" in node else {}
-    node.clear()
-    node.update(other | alias)
+    return make_call(name, *arguments)

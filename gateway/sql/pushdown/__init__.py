@@ -3,7 +3,7 @@
 A SELECT passes through these steps. The first two are pure, and raise `NotPushableError` with the reason that EXPLAIN
 shows.
 
-1. `rules.py` decides what the store computes, from the syntax tree and the schema. It reads FROM with `scopes.py`,
+1. `rules.py` decides what the store computes, from the bound statement. It reads FROM with `inputs.py`,
    WHERE with `filters.py` and time windows with `windows.py`. The resulting plan (`plans.py`) does not depend on the
    values of constants, so it can be cached.
 2. `binding.py` evaluates the constants (`constants.py`), and builds an `AggregateQuery` or an `EventsQuery`.

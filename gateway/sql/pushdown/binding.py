@@ -11,8 +11,8 @@ from store.model.queries import AggregateQuery, AnyOf, Condition, EventsQuery, F
 from store.model.schema import AttributeType
 from store.model.time_zones import DAY_MS, load_zone
 
+from ..constant_times import to_time_range
 from ..syntax_tree import Json, get_text
-from ..time_pruning import to_time_range
 from .constants import Constants, Scalar, check_exact
 from .plans import (
     TIME,

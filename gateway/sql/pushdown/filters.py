@@ -10,9 +10,7 @@ from typing import Final
 from store.model.schema import AttributeType
 
 from ..constant_times import get_arguments, get_cast_type
-from ..cte_scopes import fold_name
 from ..expressions import (
-    find_column,
     get_call_orders,
     get_function,
     get_integer,
@@ -22,16 +20,24 @@ from ..expressions import (
     make_call,
     replace_expressions,
 )
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
-from ..time_pruning import MIRRORED, OPERATORS
-from .plans import Comparison, Disjunction, NotPushableError, Predicate, Scope, TopicColumn
+from ..syntax_tree import Json, get_bare_name, get_node, get_nodes, get_path, get_text
+from ..tables import TopicColumn
+from .plans import Comparison, Disjunction, NotPushableError, Predicate, Scope, find_column
 from .windows import find_epoch_unit_us
 
+_OPERATORS: Final = {
+    "COMPARE_GREATERTHANOREQUALTO": ">=",
+    "COMPARE_GREATERTHAN": ">",
+    "COMPARE_LESSTHANOREQUALTO": "<=",
+    "COMPARE_LESSTHAN": "<",
+    "COMPARE_EQUAL": "=",
+    "COMPARE_NOTEQUAL": "!=",
+}
+MIRRORED: Final = {">=": "<=", ">": "<", "<=": ">=", "<": ">", "=": "="}
 NEGATED: Final = {
     "=": "!=", "!=": "=", "<": ">=", ">=": "<", ">": "<=", "<=": ">", "in": "not in", "between": "not between",
 }  # fmt: skip
 NAMES_MAX: Final = 4
-_OPERATORS: Final = {**OPERATORS, "COMPARE_NOTEQUAL": "!="}
 _TRUE: Final[Json] = {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "BOOLEAN", "text": "true"}}
 _EMPTY_SELECT: Final[Json] = {
     "type": "SELECT_NODE", "cte_map": {}, "from_table": {"type": "EMPTY"}, "aggregate_handling": "STANDARD_HANDLING",
@@ -59,6 +65,16 @@ def read_filter(condition: Json, scope: Scope, *, is_negated: bool = False) -> l
         return [Disjunction([[equal._replace(operator="!=")], [Comparison(equal.column, "=")]])]
     test = _read_test(condition, scope)
     return [test._replace(operator=NEGATED[test.operator]) if is_negated else test]
+
+
+def iter_conjuncts(select: Json) -> Iterator[Json]:
+    """Yield the conditions that the WHERE of a SELECT joins with AND."""
+    pending = [get_node(select, "where_clause")]
+    while pending:
+        if (one := pending.pop()).get("type") == "CONJUNCTION_AND":
+            pending += reversed(get_nodes(one, "children"))
+        elif one:
+            yield one
 
 
 def iter_comparisons(predicates: Sequence[Predicate]) -> Iterator[Comparison]:
@@ -125,7 +141,7 @@ def _make_rejection(condition: Json | list[Json]) -> NotPushableError:
     columns: dict[str, None] = {}
     functions: dict[str, None] = {}
     for node in iter_expressions(condition):
-        if column := ".".join(get_strings(node, "column_names")):
+        if column := ".".join(get_path(node)):
             columns[column] = None
         elif (function := get_function(node)).isidentifier():
             functions[f"{function}()"] = None
@@ -146,8 +162,8 @@ def _name_current_time(expression: Json, scope: Scope) -> Json:
     """Return a copy in which `current_timestamp`, which parses as a column, is `now()`."""
 
     def find_replacement(node: Json) -> Json | None:
-        is_now = [*map(fold_name, get_strings(node, "column_names"))] == ["current_timestamp"]
-        return make_call("now") if is_now and find_column(node, scope) is None else None
+        is_now = get_bare_name(node) == "current_timestamp"
+        return make_call("now") if is_now and id(node) not in scope.binding.columns else None
 
     return replace_expressions(expression, find_replacement)
 

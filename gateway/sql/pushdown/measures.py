@@ -6,10 +6,11 @@ from store.model.queries import Function, Measure
 from store.model.schema import AttributeType
 
 from ..constant_times import get_arguments
-from ..expressions import find_column, get_call_orders, get_function, get_integer, is_plain_call
+from ..expressions import get_call_orders, get_function, get_integer, is_plain_call
 from ..syntax_tree import Json, get_node
+from ..tables import TopicColumn
 from ..time_macros import EVENT_KEY
-from .plans import EVENT_ORDER, TIME, NotPushableError, Scope, TopicColumn
+from .plans import EVENT_ORDER, TIME, NotPushableError, Scope, find_column
 
 FUNCTIONS: Final = {
     "count": Function.COUNT,
@@ -54,12 +55,13 @@ def read_measure(call: Json, scope: Scope) -> MeasureCall:
         function, arguments, times = BY_TIME_FUNCTIONS[name], arguments[:1], arguments[1:]
         if len(times) == 1 and get_function(times[0]) == EVENT_KEY:
             times = get_arguments(times[0])
-    elif name in {"first", "last"} and orders:
-        is_first = (name == "first") != (orders[0].get("type") == "DESCENDING")
+    elif name in {"first", "last"}:
+        is_first = (name == "first") != any(one.get("type") == "DESCENDING" for one in orders[:1])
         function = Function.FIRST if is_first else Function.LAST
     if function is None:
         raise NotPushableError(f"the store does not compute {name}() in this form")
     by = tuple(dict.fromkeys(column and column.stored for one in times for column in [find_column(one, scope)]))
+    by = by or ((TIME,) if name in {"first", "last"} else ())
     is_mixed = len({order.get("type") == "DESCENDING" for order in orders}) > 1
     is_top_n = name in BY_TIME_FUNCTIONS and len(get_arguments(call)) != 2
     accepted = [(TIME,), EVENT_ORDER] if function in {Function.FIRST, Function.LAST} else [()]
@@ -73,7 +75,7 @@ def read_measure(call: Json, scope: Scope) -> MeasureCall:
         function = {Function.FIRST: Function.MIN, Function.LAST: Function.MAX}.get(function, function)
     if not _is_supported(function, column):
         raise NotPushableError(f"the store does not compute {name}({column.stored})")
-    return MeasureCall(Measure(function, column.stored), column, bool(orders) and column.stored != TIME)
+    return MeasureCall(Measure(function, column.stored), column, name in {"first", "last"} and column.stored != TIME)
 
 
 def list_parts(measure: Measure) -> list[Measure]:

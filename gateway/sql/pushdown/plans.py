@@ -5,9 +5,10 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from store.model.queries import Measure, Order
-from store.model.schema import AttributeType
 
+from ..bindings import Binding, Column
 from ..syntax_tree import Json
+from ..tables import TopicColumn
 
 TIME: Final = "_ts"
 EVENT_ORDER: Final = (TIME, "_partition", "_offset")
@@ -17,12 +18,11 @@ class NotPushableError(Exception):
     """The store cannot compute a SELECT exactly as DuckDB does. The message gives the reason."""
 
 
-class TopicColumn(NamedTuple):
-    """A column of a topic under the name that a SELECT sees. `kind` is None for `_key`, `_value` and `_headers`."""
+class SelectItem(NamedTuple):
+    """A result column of a SELECT. `name` is empty if DuckDB derives it from the expression."""
 
     name: str
-    stored: str
-    kind: AttributeType | None
+    expression: Json
 
 
 class Comparison(NamedTuple):
@@ -70,15 +70,22 @@ class TimeWindow(NamedTuple):
 class Scope:
     """A topic as a SELECT sees it, possibly through CTEs and subqueries that filter it and rename its columns.
 
-    `table` is the topic's name in the statement, and `alias` qualifies the columns, which are keyed by folded name.
+    `table` is the topic's name in the statement, and `alias` qualifies the columns.
     `inner` has the SELECTs between the topic and this one.
     """
 
     table: str
     alias: str
-    columns: Mapping[str, TopicColumn]
+    binding: Binding
+    columns: Mapping[Column, TopicColumn]
     predicates: Sequence[Predicate] = ()
     inner: Sequence[Json] = ()
+
+
+def find_column(expression: Json, scope: Scope) -> TopicColumn | None:
+    """Return the column that an expression names, or None if it is anything else."""
+    column = scope.binding.columns.get(id(expression))
+    return None if column is None else scope.columns.get(column)
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,5 +146,6 @@ class SelectPlan:
     scope: Scope
     operation: Aggregation | Selection
     output: Output | None
+    items: Sequence[SelectItem]
     limit: Json | None = None
     offset: Json | None = None

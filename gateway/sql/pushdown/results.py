@@ -27,10 +27,11 @@ from store.runs.predicate_pushdown import KEY, Conditions, column_type
 from store.runs.reader import RunFile
 
 from ..infinite_times import FINITE_MS_MAX, to_timestamps
+from ..tables import TopicColumn
 from ..worker_messages import BATCH_ROWS
 from .binding import TIME_US_MAX, BoundSelect
 from .filters import iter_comparisons
-from .plans import TIME, Aggregation, Field, NotPushableError, Selection, SelectPlan, SortKey, TopicColumn
+from .plans import TIME, Aggregation, Field, NotPushableError, Selection, SelectPlan, SortKey
 from .windows import has_same_windows
 
 if TYPE_CHECKING:

@@ -19,19 +19,27 @@ from store.model.queries import AggregateQuery, Function, Measure
 from store.model.schema import AttributeType
 from store.query.planner import ScanPlan
 
+from ..bindings import Binding
 from ..constant_times import StatementInputs
 from ..errors import DuckDbError, SqlFault
-from ..expressions import is_aggregate, iter_expressions, make_call, make_cast, make_integer, replace_expressions
-from ..parser import SqlParser, make_select
+from ..expressions import (
+    is_aggregate,
+    iter_expressions,
+    make_call,
+    make_cast,
+    make_integer,
+    make_reference,
+    replace_expressions,
+)
+from ..parser import SqlParser
 from ..process import SqlConnection
-from ..syntax_tree import Json, get_nodes, walk
+from ..syntax_tree import Json, fold_name, get_nodes
 from .binding import BoundSelect, bind_plan
 from .constants import Constants
 from .measures import list_parts, read_measure
 from .plans import TIME, Aggregation, Field, NotPushableError, SelectPlan
 from .results import StoreRows, get_column_type, query_store
 from .rules import RESULT_CLAUSES, Rejection, list_named_columns, plan_statement
-from .scopes import list_items, make_column_ref
 from .time_zones import confirm_windows
 
 if TYPE_CHECKING:
@@ -60,12 +68,12 @@ class PushedTable:
             confirm_windows(bound.query, arrays[rows.fields.index(TIME)], connection)
             rows = rows._replace(batches=iter([arrays]))
         self._unread: StoreRows | None = rows
-        named = list_named_columns(plan.node, plan.scope)
+        named = list_named_columns(plan.node, plan.items, plan.scope)
         self._fields: list[Field] = [one.stored for one in named]
         columns = [(one.name, get_column_type(one)) for one in named]
         self.measure_names: dict[Measure, str] = {}
         prefix = "measure "
-        while any(name.startswith(prefix) for name in plan.scope.columns):
+        while any(fold_name(one.name).startswith(prefix) for one in plan.scope.columns):
             prefix += "_"
         for number, (field, kind) in enumerate(zip(rows.fields, rows.types, strict=True)):
             if isinstance(field, Measure) or not columns:
@@ -115,15 +123,17 @@ class Pushdown(NamedTuple):
 
 
 def push_down(
-    tree: Json, scans: Mapping[str, ScanPlan], inputs: StatementInputs, connection: SqlConnection, parser: SqlParser
+    binding: Binding,
+    scans: Mapping[str, ScanPlan],
+    inputs: StatementInputs,
+    connection: SqlConnection,
+    parser: SqlParser,
 ) -> Pushdown:
     """Run the SELECTs that the store can compute, define their results, and rewrite the tree to read those. Blocks."""
     format_expression = partial(parser.format_expression, connection)
 
     outcome, constants = Pushdown([], []), Constants(inputs, partial(compute_constant, connection, parser))
-    plans = plan_statement(tree, {name: scan.schema for name, scan in scans.items()})
-    if any(isinstance(plan, SelectPlan) for plan in plans):
-        _name_subqueries(tree, lambda item: parser.format_sql(connection, make_select(item)).removeprefix("SELECT "))
+    plans = plan_statement(binding)
     for number, plan in enumerate(plans):
         if isinstance(plan, Rejection):
             outcome.rejections.append(plan)
@@ -142,20 +152,12 @@ def push_down(
     return outcome
 
 
-def _name_subqueries(tree: Json, format_item: Callable[[Json], str]) -> None:
-    """Give each unnamed column with a subquery its default name as an alias, so that push-down does not rename it."""
-    for node in walk(tree):
-        for item in get_nodes(node, "select_list") if node.get("type") == "SELECT_NODE" else ():
-            if "alias" not in item and any(one.get("class") == "SUBQUERY" for one in walk(item)):
-                item["alias"] = format_item(item)
-
-
 def _rewrite(plan: SelectPlan, table: str, names: Mapping[Measure, str], format_item: Callable[[Json], str]) -> None:
     """Change a SELECT in place to read `table`. `names` has the table's column for each measure."""
     node, operation = plan.node, plan.operation
     node.pop("where_clause", None)
     # A star would expand to other columns in the new table.
-    node["select_list"] = [item.expression for item in list_items(node, plan.scope)]
+    node["select_list"] = [item.expression for item in plan.items]
     alias = plan.scope.alias or "unnamed_subquery"
     node["from_table"] = {
         "type": "BASE_TABLE",
@@ -174,9 +176,9 @@ def _rewrite(plan: SelectPlan, table: str, names: Mapping[Measure, str], format_
             return None
         measure, column, _ = read_measure(call, plan.scope)
         if operation.is_partial:
-            merged = _merge(measure, [make_column_ref(names[part]) for part in list_parts(measure)])
+            merged = _merge(measure, [make_reference(names[part]) for part in list_parts(measure)])
         else:
-            merged = make_call("first", make_column_ref(names[measure]))
+            merged = make_call("first", make_reference(names[measure]))
         if measure.function is Function.SUM and column is not None and column.kind is AttributeType.LONG:
             merged = make_cast(merged, "HUGEINT")
         return merged | {name: call[name] for name in ("alias",) if name in call}

@@ -7,30 +7,30 @@ A SELECT qualifies if it reads one topic and the store can evaluate its whole WH
 - The newest event of each group, for DISTINCT ON or `row_number() = 1` in descending order of `_ts`.
 - The first events in order of `_ts`, or in any order, for LIMIT.
 - A stream of events, if the SELECT is the whole statement and only picks columns.
-
-Names resolve as in DuckDB: a column takes precedence over an alias, except as a whole item of ORDER BY or DISTINCT ON.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from store.model.queries import Function, Measure, Order
-from store.model.schema import AttributeType, Schema
+from store.model.schema import AttributeType
 
-from ..cte_scopes import fold_name
+from ..bindings import Binding, Relation
 from ..expressions import (
     NAMING_FUNCTIONS,
     PER_ROW_FUNCTIONS,
-    find_column,
     get_function,
     get_integer,
     is_aggregate,
     iter_expressions,
-    make_integer,
+    list_sort_keys,
 )
 from ..parser import list_misplaced_modifiers
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, to_canonical_json, walk
+from ..syntax_tree import Json, fold_name, get_node, get_nodes, get_path, to_canonical_json, walk
+from ..tables import TopicColumn, list_columns
+from .filters import iter_conjuncts
+from .inputs import REPEATS_MAX, InputReader, apply_where, find_only_source, list_items
 from .measures import list_parts, read_measure
 from .plans import (
     EVENT_ORDER,
@@ -41,12 +41,12 @@ from .plans import (
     Output,
     Scope,
     Selection,
+    SelectItem,
     SelectPlan,
     SortKey,
     TimeWindow,
-    TopicColumn,
+    find_column,
 )
-from .scopes import REPEATS_MAX, ScopeResolver, SelectItem, apply_where, list_columns, list_items, make_column_ref
 from .windows import START_FUNCTIONS, find_common_window, find_window, identifies_window
 
 SELECTS_MAX: Final = 256
@@ -65,34 +65,31 @@ class Rejection(NamedTuple):
     reason: str
 
 
-def plan_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> list[SelectPlan | Rejection]:
-    """Plan each SELECT of a statement that reads a topic. `schemas` has the topics' schemas by their table names."""
-    resolver, root, nodes = ScopeResolver(tree, schemas), _get_root(tree), [*walk(tree)]
-    repeated = {id(inside) for node in nodes if is_sorted_by_operand_expression(node) for inside in walk(node)}
+def plan_statement(binding: Binding) -> list[SelectPlan | Rejection]:
+    """Plan each SELECT of a statement that reads a topic."""
+    reader, repeated = InputReader(binding), find_repeated_nodes(binding)
     plans: list[tuple[Json, SelectPlan | Rejection]] = []
-    selects = [node for node in nodes if node.get("type") == "SELECT_NODE"][:SELECTS_MAX]
-    can_format = not any(map(list_misplaced_modifiers, nodes))
-    ranks = {id(inner): _list_ranks(node) for node in selects if (inner := resolver.find_private_input(node))}
-    for node in selects:
-        if (scope := resolver.find_topic(node)) is None:
-            reason = "FROM joins or samples it"
-            tables = _iter_tables(get_node(node, "from_table"))
-            plans += [(node, Rejection(name, reason)) for name in tables if name in schemas]
+    can_format = not any(list_misplaced_modifiers(one.node) for one in binding.queries)
+    for select in binding.selects[:SELECTS_MAX]:
+        node = select.node
+        if (scope := reader.find_topic(select)) is None:
+            sources = dict.fromkeys([*select.sources, *(one for join in select.joins for one in join.right)])
+            tables = [one.relation.table for one in sources if one.relation.table in one.relation.tables]
+            plans += [(node, Rejection(name, "FROM joins or samples it")) for name in tables]
         elif not can_format:
             plans.append((node, Rejection(scope.table, "a clause follows a LIMIT in parentheses")))
         elif id(node) in repeated:
             plans.append((node, Rejection(scope.table, "the ORDER BY of a set operation repeats an expression")))
         else:
-            plans.append((node, _try_plan(node, scope, ranks.get(id(node), ()), is_root=node is root)))
+            plans.append((node, _try_plan(select, scope)))
     merged = {id(inner) for _, plan in plans if isinstance(plan, SelectPlan) for inner in plan.scope.inner}
     return [plan for node, plan in plans if id(node) not in merged]
 
 
-def plan_whole_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> SelectPlan | None:
+def plan_whole_statement(binding: Binding) -> SelectPlan | None:
     """Return the plan of a statement that the node can compute without DuckDB, or None for any other statement."""
-    root = _get_root(tree)
-    scope = ScopeResolver(tree, schemas).find_topic(root) if root.get("type") == "SELECT_NODE" else None
-    plan = None if scope is None else _try_plan(root, scope, (), is_root=True)
+    scope = InputReader(binding).find_topic(binding.queries[0]) if binding.queries else None
+    plan = None if scope is None else _try_plan(binding.queries[0], scope)
     if not isinstance(plan, SelectPlan) or plan.output is None:
         return None
     # DuckDB must confirm windows in a time zone (`time_zones.py`).
@@ -100,24 +97,19 @@ def plan_whole_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> Se
     return None if window is not None and window.zone else plan
 
 
-def list_named_columns(node: Json, scope: Scope) -> list[TopicColumn]:
+def list_named_columns(node: Json, items: Sequence[SelectItem], scope: Scope) -> list[TopicColumn]:
     """Return the columns that a SELECT may use outside WHERE and aggregate calls, in the order of the scope."""
-    expressions = [*iter_expressions([node.get(clause) for clause in (*RESULT_CLAUSES, "group_expressions")])]
-    paths = [[*map(fold_name, get_strings(one, "column_names"))] for one in expressions]
-    # A table can be used as a value, and a qualifier may be a column.
-    if any(path and path[-1] == fold_name(scope.alias) and path[-1] not in scope.columns for path in paths):
-        return [*scope.columns.values()]
-    names = {name for path in paths for name in path}
-    for item in list_items(node, scope):
-        names.update(map(fold_name, get_strings(item.expression, "column_names")))
-    return [column for name, column in scope.columns.items() if name in names]
+    clauses = [[one.expression for one in items], *map(node.get, (*RESULT_CLAUSES, "group_expressions"))]
+    ids, binding = {*map(id, iter_expressions(clauses))}, scope.binding
+    named = {binding.columns.get(one) or binding.receivers.get(one) for one in ids}
+    is_value = any(id(one) in ids for one, _ in binding.whole_rows)
+    return [one for column, one in scope.columns.items() if is_value or column in named]
 
 
-def _try_plan(node: Json, scope: Scope, ranks: Sequence[str], *, is_root: bool) -> SelectPlan | Rejection:
-    """Plan a SELECT. Its only reader keeps just the rows in which the result columns named in `ranks` are 1."""
+def _try_plan(query: Relation, scope: Scope) -> SelectPlan | Rejection:
     try:
-        select = _Select(node, apply_where(node, scope))
-        return _plan_aggregation(select) if select.is_grouped else _plan_selection(select, ranks, is_root=is_root)
+        select = _Select(query, apply_where(query.node, scope))
+        return _plan_aggregation(select) if select.is_grouped else _plan_selection(select)
     except NotPushableError as error:
         return Rejection(scope.table, str(error))
     except RecursionError:
@@ -127,19 +119,18 @@ def _try_plan(node: Json, scope: Scope, ranks: Sequence[str], *, is_root: bool) 
 class _Select:
     """The clauses of a SELECT, with the names in them resolved."""
 
-    def __init__(self, node: Json, scope: Scope) -> None:
-        self.node, self.scope = node, scope
-        self.items = list_items(node, scope)
-        self._named: dict[str, list[SelectItem]] = {}
-        for item in self.items:
-            self._named.setdefault(fold_name(item.name), []).append(item)
+    def __init__(self, query: Relation, scope: Scope) -> None:
+        node = query.node
+        self.query, self.node, self.scope = query, node, scope
+        self.items = list_items(query, scope)
+        self._name_counts = Counter(fold_name(item.name) for item in self.items)
         modifiers = {one.get("type"): one for one in get_nodes(node, "modifiers")}
         self.limit = modifiers.get("LIMIT_MODIFIER", {})
         self.distinct_on = get_nodes(modifiers.get("DISTINCT_MODIFIER", {}), "distinct_on_targets")
         self.is_distinct = "DISTINCT_MODIFIER" in modifiers and not self.distinct_on
         self.orders = get_nodes(modifiers.get("ORDER_MODIFIER", {}), "orders")
         if len(self.orders) == 1 and _is_order_by_all(get_node(self.orders[0], "expression")):
-            self.orders = [self.orders[0] | {"expression": make_integer(i + 1)} for i in range(len(self.items))]
+            self.orders = [self.orders[0] | {"expression": item.expression} for item in self.items]
         clauses = [[item.expression for item in self.items], node.get("having"), node.get("qualify")]
         self.expressions = [*iter_expressions([clauses, self.orders, self.distinct_on, self.limit])]
         self.calls = [one for one in self.expressions if is_aggregate(one)]
@@ -152,8 +143,8 @@ class _Select:
             raise NotPushableError("an expression has a subquery, a star, a column position or a method call")
         if any(_has_schema_qualifier(one, scope) for one in self.expressions):
             raise NotPushableError("a column is qualified with a schema")
-        referenced = [self.resolve(get_node(one, "expression"), prefers_alias=True) for one in self.orders]
-        referenced += [self.resolve(one, prefers_alias=False) for one in get_nodes(node, "group_expressions")]
+        referenced = [self.resolve(get_node(one, "expression")) for one in self.orders]
+        referenced += [self.resolve(one) for one in get_nodes(node, "group_expressions")]
         if _has_many_repeats([*map(id, referenced)]):
             raise NotPushableError("ORDER BY or GROUP BY repeats a result column")
 
@@ -165,21 +156,13 @@ class _Select:
             get_integer(one) is not None or one.get("class") == "PARAMETER" for one in parts
         )
 
-    @property
-    def has_unique_names(self) -> bool:
-        return all(len(items) == 1 for name, items in self._named.items() if name)
-
-    def resolve(self, expression: Json, *, prefers_alias: bool) -> Json:
+    def resolve(self, expression: Json) -> Json:
         """Return the item of the select list that a position or an alias refers to, or else the expression itself."""
-        position, names = get_integer(expression), get_strings(expression, "column_names")
-        if position is not None and 1 <= position <= len(self.items):
-            return self.items[position - 1].expression
-        if len(names) != 1 or (not prefers_alias and find_column(expression, self.scope) is not None):
+        if (result := self.scope.binding.results.get(id(expression))) is None:
             return expression
-        items = self._named.get(fold_name(names[0]), [])
-        if len(items) > 1:
-            raise NotPushableError(f"several result columns are called {names[0]}")
-        return items[0].expression if items else expression
+        if expression["class"] == "COLUMN_REF" and self._name_counts[fold_name(result.name)] > 1:
+            raise NotPushableError(f"several result columns are called {result.name}")
+        return self.scope.binding.get_expression(result) if result.query is self.query else expression
 
     def find_stored(self, expression: Json) -> str | None:
         return None if (column := find_column(expression, self.scope)) is None else column.stored
@@ -188,7 +171,7 @@ class _Select:
         """Return ORDER BY as columns of the store's result, or None if DuckDB must sort."""
         keys: list[SortKey] = []
         for order in self.orders:
-            field = find_field(self.resolve(get_node(order, "expression"), prefers_alias=True))
+            field = find_field(self.resolve(get_node(order, "expression")))
             if field is None or (order.get("null_order") == "NULLS FIRST" and field not in EVENT_ORDER):
                 return None
             keys.append(SortKey(field, order.get("type") == "DESCENDING"))
@@ -207,7 +190,7 @@ class _Select:
 
     def make_plan(self, operation: Aggregation | Selection, output: Output | None, *, has_limit: bool) -> SelectPlan:
         limit, offset = (get_node(self.limit, name) or None if has_limit else None for name in ("limit", "offset"))
-        return SelectPlan(self.node, self.scope, operation, output, limit, offset)
+        return SelectPlan(self.node, self.scope, operation, output, self.items, limit, offset)
 
 
 def _plan_aggregation(select: _Select) -> SelectPlan:
@@ -254,12 +237,12 @@ def _list_group_keys(select: _Select) -> list[Json]:
     """Return the expressions that define the groups of a SELECT."""
     items = [item.expression for item in select.items]
     if not select.aggregates:
-        sorted_by = [select.resolve(get_node(one, "expression"), prefers_alias=True) for one in select.orders]
+        sorted_by = [select.resolve(get_node(one, "expression")) for one in select.orders]
         if "qualify" in select.node or not {*map(to_canonical_json, sorted_by)} <= {*map(to_canonical_json, items)}:
             raise NotPushableError("DISTINCT is combined with QUALIFY, or with an order by other columns")
         return items
     if not select.groups_by_all:
-        return [select.resolve(one, prefers_alias=False) for one in get_nodes(select.node, "group_expressions")]
+        return [select.resolve(one) for one in get_nodes(select.node, "group_expressions")]
     # GROUP BY ALL also groups by the columns in HAVING.
     others = iter_expressions([select.node.get("having"), select.node.get("qualify")])
     if any(map(select.find_stored, others)):
@@ -303,12 +286,12 @@ def _check_groupable(column: TopicColumn) -> TopicColumn:
     return column
 
 
-def _plan_selection(select: _Select, ranks: Sequence[str], *, is_root: bool) -> SelectPlan:
+def _plan_selection(select: _Select) -> SelectPlan:
     windows = [one for one in select.expressions if one["class"] == "WINDOW"]
-    row_number = _find_row_number(select, ranks)
+    row_number = _find_row_number(select)
     if len(windows) > bool(row_number) or any(get_function(one) in PER_ROW_FUNCTIONS for one in select.expressions):
         raise NotPushableError("a window function or another function needs every row")
-    columns = list_named_columns(select.node, select.scope)
+    columns = list_named_columns(select.node, select.items, select.scope)
     output = select.find_output(select.find_stored)
     if select.distinct_on or row_number:
         by = _find_newest_by(select, row_number)
@@ -323,6 +306,7 @@ def _plan_selection(select: _Select, ranks: Sequence[str], *, is_root: bool) -> 
     if select.orders and order is None:
         raise NotPushableError("ORDER BY is not the order of `_ts`")
     is_limited = "limit" in select.limit and select.has_plain_limit
+    is_root = select.query is select.scope.binding.queries[0]
     # For a plain copy of the topic, DuckDB reads the files faster than the store merges them.
     if not is_limited and not (is_root and output is not None and (select.scope.predicates or order)):
         raise NotPushableError("the SELECT has no aggregate or limit, and is not a plain filter of the whole statement")
@@ -360,12 +344,12 @@ def _find_event_order(keys: Sequence[SortKey]) -> Order | None:
     return Order.TIME_DESCENDING if keys[0].is_descending else Order.TIME
 
 
-def _list_ranks(select: Json) -> list[str]:
-    """Return the names of the input columns that the WHERE of a SELECT requires to be 1."""
-    where, source = get_node(select, "where_clause"), get_node(select, "from_table")
-    conditions = get_nodes(where, "children") if where.get("type") == "CONJUNCTION_AND" else [where]
-    paths = [get_strings(_find_rank(one), "column_names") for one in conditions]
-    return [path[-1] for path in paths if path and path[:-1] in ([], [source.get("alias") or source.get("table_name")])]
+def _list_ranks(query: Relation, binding: Binding) -> list[Json]:
+    """Return the result columns of a query that the WHERE of its only reader requires to be 1."""
+    if len(query.readers) != 1 or not find_only_source(reader := query.readers[0].reader) or "sample" in reader.node:
+        return []
+    ranks = (binding.columns.get(id(_find_rank(one))) for one in iter_conjuncts(reader.node))
+    return [one.inputs[0].expression or {} for one in ranks if one and one.source is query.readers[0]]
 
 
 def _find_rank(condition: Json) -> Json:
@@ -375,15 +359,12 @@ def _find_rank(condition: Json) -> Json:
     return get_node(condition, "left") if is_first else {}
 
 
-def _find_row_number(select: _Select, ranks: Sequence[str]) -> Json:
+def _find_row_number(select: _Select) -> Json:
     """Return the call of `row_number()` that must be 1 for a row to matter, or an empty node if there is none."""
     qualify = get_node(select.node, "qualify")
-    # With a LIMIT, the other rows would displace some of the first ones. Repeated names change for the reader.
-    if select.limit or not select.has_unique_names:
-        ranks = ()
-    candidates = [_find_rank(qualify)] if qualify else [*map(make_column_ref, ranks)]
-    for candidate in candidates:
-        call = select.resolve(candidate, prefers_alias=not qualify)
+    # With a LIMIT, the other rows would displace some of the first ones.
+    ranks = [] if select.limit else _list_ranks(select.query, select.scope.binding)
+    for call in [select.resolve(_find_rank(qualify))] if qualify else ranks:
         is_plain = call.get("type") == "WINDOW_ROW_NUMBER" and not _WINDOW_MODIFIERS & call.keys()
         if is_plain and not select.distinct_on:
             return call
@@ -397,13 +378,9 @@ def _find_newest_by(select: _Select, row_number: Json) -> list[str]:
     if row_number:
         groups, orders = get_nodes(row_number, "partitions"), get_nodes(row_number, "orders")
         sorted_by = [get_node(order, "expression") for order in orders]
-        for one in (*groups, *sorted_by):
-            is_shadowed = select.find_stored(select.resolve(one, prefers_alias=True)) != select.find_stored(one)
-            if is_shadowed:
-                raise NotPushableError("row_number() refers to an alias")
     else:
-        groups, orders = [select.resolve(one, prefers_alias=True) for one in select.distinct_on], select.orders
-        sorted_by = [select.resolve(get_node(order, "expression"), prefers_alias=True) for order in orders]
+        groups, orders = [select.resolve(one) for one in select.distinct_on], select.orders
+        sorted_by = [select.resolve(get_node(order, "expression")) for order in orders]
     columns = [column for one in groups if (column := find_column(one, select.scope)) is not None]
     # Different timestamps can be the same value in SQL, namely infinity.
     if not groups or len(columns) < len(groups) or any(one.kind is AttributeType.TIMESTAMP for one in columns):
@@ -425,12 +402,12 @@ def _hides_columns(expression: Json) -> bool:
     if expression["class"] in {"SUBQUERY", "STAR", "POSITIONAL_REFERENCE"} or "schema" in expression:
         return True
     # DuckDB gives this name and a number to a subquery that has no alias.
-    return any(fold_name(name).startswith("unnamed_subquery") for name in get_strings(expression, "column_names"))
+    return any(fold_name(name).startswith("unnamed_subquery") for name in get_path(expression))
 
 
 def _has_schema_qualifier(expression: Json, scope: Scope) -> bool:
     """Return whether an expression is a name such as `main.t.n`, which does not resolve through an alias."""
-    names = [*map(fold_name, get_strings(expression, "column_names"))]
+    names = [*map(fold_name, get_path(expression))]
     return fold_name(scope.alias) in names[1:] and find_column(expression, scope) is None
 
 
@@ -448,27 +425,11 @@ def _is_order_by_all(expression: Json) -> bool:
     return expression == {"class": "STAR", "type": "STAR", "columns": True}
 
 
-def _get_root(tree: Json) -> Json:
-    return get_node(get_nodes(tree, "statements")[0], "node")
-
-
-def _iter_tables(source: Json) -> Iterator[str]:
-    """Yield the names of the tables that a FROM clause lists or joins."""
-    pending = [source]
-    while pending:
-        if (one := pending.pop()).get("type") == "JOIN":
-            pending += [get_node(one, "right"), get_node(one, "left")]
-        elif one.get("type") == "BASE_TABLE":
-            yield str(one.get("table_name"))
-
-
-def is_sorted_by_operand_expression(node: Json) -> bool:
-    """Return whether the node is a set operation whose ORDER BY has a computed expression.
+def find_repeated_nodes(binding: Binding) -> set[int]:
+    """Return the ids of the nodes in each set operation whose ORDER BY has a computed expression.
 
     Such an expression repeats one of the operands' expressions, so the operands must not be rewritten.
     """
-    return node.get("type") == "SET_OPERATION_NODE" and any(
-        get_node(order, "expression").get("class") not in {"COLUMN_REF", "CONSTANT", "STAR"}
-        for modifier in get_nodes(node, "modifiers")
-        for order in get_nodes(modifier, "orders")
-    )
+    keys = {one: list_sort_keys(get_nodes(one.node, "modifiers")) for one in binding.queries if one.operands}
+    plain = {"COLUMN_REF", "CONSTANT", "STAR"}
+    return {*map(id, walk([one.node for one in keys if any(key["class"] not in plain for key in keys[one])]))}

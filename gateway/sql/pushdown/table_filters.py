@@ -1,4 +1,4 @@
-"""Filters for the topics that DuckDB scans itself, so that the node streams only the events that can matter.
+"""The time range and the filter of each topic, so that the node opens and streams only the events that can matter.
 
 The statement is not changed, and DuckDB evaluates its whole WHERE again. A filter therefore only has to keep every
 event that can affect the result. It consists of those conjuncts that the store evaluates as DuckDB does, and of the
@@ -7,96 +7,112 @@ omitted event.
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import reduce
-from typing import Final, NamedTuple
+from functools import cache, reduce
+from typing import Final
 
 from store.errors import InvalidQueryError
 from store.limits.nonblocking import before_long_work
 from store.model.events import ALL_TIME, TimeRange
-from store.model.queries import AnyOf, Condition, Filter
+from store.model.queries import AnyOf, Condition, Filter, iter_conditions
 from store.query.planner import ScanPlan, intersect
 from store.runs.predicate_pushdown import Conditions
 from store.runs.predicates import CONTAINS, SUBSTRING_LENGTH_MAX
 
-from ..column_origins import get_alias, get_result_name, has_star, iter_joins, list_expressions
-from ..constant_times import StatementInputs, get_arguments
-from ..cte_scopes import fold_name
-from ..expressions import PER_ROW_FUNCTIONS, find_column, get_function, is_plain_call
-from ..fields.source import FieldSource
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
-from ..time_pruning import cover_ranges
+from ..bindings import Binding, Column, Relation, Source
+from ..constant_times import StatementInputs, cover_ranges, get_arguments
+from ..expressions import PER_ROW_FUNCTIONS, get_function, is_plain_call
+from ..syntax_tree import Json, get_node, get_text, walk
+from ..tables import COLUMNS, TopicColumn
 from .binding import bind_filter
 from .constants import Constants
-from .filters import iter_comparisons, read_filter
-from .plans import NotPushableError, Scope, TopicColumn
-from .scopes import DEPTH_MAX, ScopeResolver, expand_star, is_projection
+from .filters import iter_comparisons, iter_conjuncts, read_filter
+from .inputs import is_projection
+from .plans import TIME, NotPushableError, Scope, find_column
 
 REFERENCES_MAX: Final = 64
-"""A statement with more references to topics gets no filters, because each reference may read all of WHERE."""
-_FILTERED_SIDES: Final = {
-    "INNER": ("left", "right"), "LEFT": ("left",), "SEMI": ("left",), "ANTI": ("left",), "RIGHT": ("right",),
-}  # fmt: skip
-"""The sides of each type of join from which an omitted row removes only the result rows that it is part of."""
+"""A table with more references gets only a time range."""
 _LIKE: Final = "~~"
 _SUBSTRING_FUNCTIONS: Final = frozenset((_LIKE, "contains", "starts_with", "ends_with"))
 
 
-class TableFilter(NamedTuple):
-    span: TimeRange = ALL_TIME
-    conditions: Sequence[Filter] = ()
+class TableFilters:
+    """The filters of a statement's references to topics. `inputs.now_us` must not be later than DuckDB's `now()`."""
 
+    def __init__(self, tree: Json, binding: Binding, inputs: StatementInputs) -> None:
+        self._tree, self._cte_uses = tree, binding.cte_uses
+        self._references = self._list_references()
+        self._spans: dict[int, TimeRange] = {}
+        self._conditions: dict[int, list[Filter]] = {}
+        is_transparent = cache(_is_transparent)
+        for select in binding.selects:
+            for condition in () if "sample" in select.node else iter_conjuncts(select.node):
+                before_long_work()
+                named = filter(None, map(binding.columns.get, map(id, walk(condition))))
+                by_source: dict[Source, dict[Column, TopicColumn]] = {}
+                for one in named:
+                    if (found := _trace(one, select, is_transparent)) and found.source and found.stored:
+                        by_source.setdefault(found.source, {})[one] = found.stored
+                for source, columns in [*by_source.items()][:1]:
+                    self._add(id(source.node), condition, Scope("", "", binding, columns), inputs)
 
-def find_table_filters(tree: Json, scans: Mapping[str, ScanPlan], inputs: StatementInputs) -> dict[str, TableFilter]:
-    """Return a filter that serves all references to a table, by the table's lower-case name."""
-    nodes = [*walk(tree)]
-    selects = [one for one in nodes if "where_clause" in one and one.get("type") == "SELECT_NODE"]
-    if not selects:
-        return {}
-    resolver = ScopeResolver(tree, {name: scan.schema for name, scan in scans.items()})
-    tables = [one for one in nodes if one.get("type") == "BASE_TABLE" and not resolver.is_cte(one)]
-    tables = [one for one in tables if get_text(one, "table_name") in scans]
-    if len(tables) > REFERENCES_MAX:
-        return {}
-    # DuckDB has its own value of `now()`.
-    constants, filters = Constants(replace(inputs, now_us=None)), {id(one): TableFilter() for one in tables}
-    for select in selects:
-        for table, scope in _iter_scopes(select, resolver, DEPTH_MAX):
-            scan, columns = scans[scope.table], scope.columns
-            if isinstance(source := scan.remote, FieldSource):
-                scan, columns = (
-                    source.inner,
-                    {name: one for name, one in columns.items() if one.stored not in source.fields},
-                )
-            where, stored = get_node(select, "where_clause"), replace(scope, columns=columns)
-            for span, conditions in _bind_conjuncts(where, stored, constants, is_local=scan.remote is None):
-                known = filters[id(table)]
-                filters[id(table)] = TableFilter(intersect(known.span, span), [*known.conditions, *conditions])
-    by_name: dict[str, list[TableFilter]] = {}
-    for one in tables:
-        by_name.setdefault(get_text(one, "table_name").lower(), []).append(filters[id(one)])
-    return {key: _unite(by_name[key], scan) for name, scan in scans.items() if (key := name.lower()) in by_name}
+    def drop_replaced(self) -> None:
+        """Forget the references that push-down has removed from the statement."""
+        remaining = {*map(id, self._list_references())}
+        self._references = [one for one in self._references if id(one) in remaining]
 
+    def is_read(self, table: str) -> bool:
+        return bool(self._find_references(table))
 
-def _bind_conjuncts(
-    where: Json, scope: Scope, constants: Constants, *, is_local: bool
-) -> Iterator[tuple[TimeRange, Sequence[Filter]]]:
-    pending = [where]
-    while pending:
-        before_long_work()
-        if (condition := pending.pop()).get("type") == "CONJUNCTION_AND":
-            pending += reversed(get_nodes(condition, "children"))
-            continue
+    def get_span(self, table: str) -> TimeRange:
+        """Return the time range outside which the events of a table cannot affect the result."""
+        return reduce(
+            cover_ranges, [self._spans.get(one, ALL_TIME) for one in self._find_references(table)] or [ALL_TIME]
+        )
+
+    def list_conditions(self, table: str, scan: ScanPlan) -> Sequence[Filter]:
+        """Return conditions that serve all references to a table, and that a scan can evaluate."""
+        names = {*COLUMNS, *(() if scan.schema is None else scan.schema.attributes)}
+
+        def is_supported(condition: Filter) -> bool:
+            parts = iter_conditions([condition])
+            return all(one.attribute in names and (scan.remote is None or one.operator != CONTAINS) for one in parts)
+
+        alternatives = [[*filter(is_supported, self._conditions.get(one, ()))] for one in self._find_references(table)]
+        if 0 < len(alternatives) <= REFERENCES_MAX and all(alternatives):
+            conditions = alternatives[0] if len(alternatives) == 1 else [AnyOf(alternatives)]
+            with suppress(InvalidQueryError):  # The conditions are nested too deeply.
+                Conditions(conditions, scan.schema)
+                return conditions
+        return ()
+
+    def _list_references(self) -> list[Json]:
+        return [one for one in walk(self._tree) if one.get("type") == "BASE_TABLE" and id(one) not in self._cte_uses]
+
+    def _find_references(self, table: str) -> list[int]:
+        return [id(one) for one in self._references if get_text(one, "table_name").lower() == table.lower()]
+
+    def _add(self, reference: int, condition: Json, scope: Scope, inputs: StatementInputs) -> None:
+        subject, timeless = get_node(condition, "input"), Constants(replace(inputs, now_us=None))
+        if (column := find_column(subject, scope)) and column.stored == TIME:  # One bound of BETWEEN may be unknown.
+            for left, right in ((condition["lower"], subject), (subject, condition["upper"])):
+                self._add(reference, {"type": "COMPARE_LESSTHANOREQUALTO", "left": left, "right": right}, scope, inputs)
+            return
+        conditions = self._conditions.setdefault(reference, [])
         with suppress(NotPushableError, RecursionError):
-            if is_local and get_function(condition) in _SUBSTRING_FUNCTIONS:
-                yield ALL_TIME, _bind_substring(condition, scope, constants)
-                continue
-            predicates = read_filter(condition, scope)
+            if get_function(condition) in _SUBSTRING_FUNCTIONS:
+                conditions += _bind_substring(condition, scope, timeless)
+                return
+            tests = [*iter_comparisons(predicates := read_filter(condition, scope))]
             # The epoch of an infinite time is null, but the store's time is not.
-            if all(one.operands or one.unit_us is None for one in iter_comparisons(predicates)):
-                yield bind_filter(predicates, constants)
+            if all(one.operands or one.unit_us is None for one in tests):
+                # DuckDB evaluates `now()` later, so the current time is valid only as a lower bound.
+                is_lower = all(one.operator in {">", ">="} for one in tests)
+                span, others = bind_filter(predicates, Constants(inputs) if is_lower else timeless)
+                self._spans[reference] = intersect(self._spans.get(reference, ALL_TIME), span)
+                conditions += others
 
 
 def _bind_substring(call: Json, scope: Scope, constants: Constants) -> list[Condition]:
@@ -111,70 +127,20 @@ def _bind_substring(call: Json, scope: Scope, constants: Constants) -> list[Cond
     return [Condition(column.stored, CONTAINS, text[:SUBSTRING_LENGTH_MAX])] if text else []
 
 
-def _unite(filters: Sequence[TableFilter], scan: ScanPlan) -> TableFilter:
-    span, alternatives = reduce(cover_ranges, (one.span for one in filters)), [one.conditions for one in filters]
-    if all(alternatives):
-        conditions = alternatives[0] if len(alternatives) == 1 else [AnyOf(alternatives)]
-        with suppress(InvalidQueryError):  # The conditions are nested too deeply.
-            Conditions(conditions, scan.schema)
-            return TableFilter(span, conditions)
-    return TableFilter(span)
-
-
-def _iter_scopes(select: Json, resolver: ScopeResolver, depth_left: int) -> Iterator[tuple[Json, Scope]]:
-    """Yield the references to topics that a SELECT may filter, each with those of its columns that the SELECT sees."""
-    for source, merged in _iter_filtered_sources(select) if depth_left and "sample" not in select else ():
-        found: list[tuple[Json, Scope]] = []
-        if inner := resolver.find_private_input({"from_table": source}):
-            if _computes_row_by_row(inner):
-                found = [(table, _project(inner, one)) for table, one in _iter_scopes(inner, resolver, depth_left - 1)]
-        elif source.get("type") == "BASE_TABLE" and not resolver.is_cte(source):
-            found = [] if (scope := resolver.find_topic({"from_table": source})) is None else [(source, scope)]
-        for table, scope in found:
-            columns = {name: one for name, one in scope.columns.items() if name not in merged}
-            yield table, replace(scope, alias=get_alias(source), columns=columns)
-
-
-def _iter_filtered_sources(select: Json) -> Iterator[tuple[Json, set[str]]]:
-    """Yield the tables and subqueries of FROM that WHERE may filter, each with the names that may not mean its columns.
-
-    A name in USING means the column on the left of that join, even if a table outside of the join has it too.
-    """
-    first, leading = get_node(select, "from_table"), set[int]()
-    while first.get("type") == "JOIN":
-        leading.add(id(first))
-        first = get_node(first, "left")
-    joins = [one for one in iter_joins(select) if "using_columns" in one or one.get("ref_type") == "NATURAL"]
-    pending = [get_node(select, "from_table")]
-    while pending:
-        if (source := pending.pop()).get("type") != "JOIN":
-            others = [one for one in joins if source is not first or id(one) not in leading]
-            if all("using_columns" in one for one in others):
-                yield source, {fold_name(name) for one in others for name in get_strings(one, "using_columns")}
-        elif not {"alias", "sample"} & source.keys():
-            sides, kind = _FILTERED_SIDES.get(get_text(source, "join_type"), ()), source.get("ref_type")
-            is_plain = kind in {"REGULAR", "CROSS", "NATURAL"}
-            pending += [get_node(source, one) for one in sides if is_plain or (kind, one) == ("ASOF", "left")]
-
-
-def _computes_row_by_row(select: Json) -> bool:
-    """Return whether each result row of a query depends on only one row of its FROM. An aggregate has no columns."""
-    expressions = list_expressions(select, ["select_list"])
-    needs_others = any(one["class"] == "WINDOW" or get_function(one) in PER_ROW_FUNCTIONS for one in expressions)
-    return is_projection(select) and not needs_others
-
-
-def _project(select: Json, scope: Scope) -> Scope:
-    """Return the columns of a scope that a SELECT passes on, up to the first that DuckDB might give another name."""
-    columns: dict[str, TopicColumn] = {}
-    names = set[str]()
-    for item in get_nodes(select, "select_list"):
-        if item.get("class") == "STAR" and not names and get_node(select, "from_table").get("type") != "JOIN":
-            with suppress(NotPushableError):
-                columns = {fold_name(one.name): one for one in expand_star(item, scope)}
-        if has_star(item) or not (name := get_result_name(item)) or name in names:
+def _trace(column: Column, select: Relation, is_transparent: Callable[[Relation], bool]) -> Column | None:
+    """Return the table's column that a condition of a SELECT on this column may filter, or None."""
+    while (source := column.source) is None or (source.reader is select and source.is_filterable):
+        if source is not None and column.stored is not None:
+            return column
+        if source is not None and not is_transparent(select := source.relation):
             break
-        names.add(name)
-        if (column := find_column(item, scope)) is not None:
-            columns[name] = column._replace(name=name)
-    return replace(scope, columns=columns)
+        if len(column.inputs) != 1:
+            break
+        column = column.inputs[0]
+    return None
+
+
+def _is_transparent(query: Relation) -> bool:
+    """Return whether a query has one reader, and each of its rows depends on only one row of its FROM."""
+    needs_others = any(one["class"] == "WINDOW" or get_function(one) in PER_ROW_FUNCTIONS for one in query.expressions)
+    return is_projection(query.node) and len(query.readers) == 1 and query.sure_count is None and not needs_others

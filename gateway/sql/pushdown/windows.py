@@ -10,19 +10,10 @@ from typing import Final
 from store.model.events import TimeRange
 from store.model.time_zones import DAY_MS, find_transitions, try_year
 
-from ..constant_times import fold_days, fold_interval_us, fold_months, get_arguments, get_cast_type
-from ..expressions import (
-    find_column,
-    get_call_orders,
-    get_function,
-    get_integer,
-    get_string,
-    is_constant,
-    is_plain_call,
-)
+from ..constant_times import cover_ranges, fold_days, fold_interval_us, fold_months, get_arguments, get_cast_type
+from ..expressions import get_call_orders, get_function, get_integer, get_string, is_constant, is_plain_call
 from ..syntax_tree import Json, get_node, get_text
-from ..time_pruning import cover_ranges
-from .plans import TIME, NotPushableError, Scope, TimeWindow, WindowWidth
+from .plans import TIME, NotPushableError, Scope, TimeWindow, WindowWidth, find_column
 
 WEEK_MS: Final = 7 * DAY_MS
 MONDAY_MS: Final = 946_857_600_000

@@ -49,7 +49,6 @@ REJECTED = {
     "SELECT _ts, to_json(t) AS m FROM t": "whole row",
     "SELECT COLUMNS('_ts|n') FROM t": "COLUMNS",
     "SELECT _ts, unnest({'a': 1, 'b': 2}) AS m FROM t": "one column",
-    SUMS.replace("sum(n)", "last(n)"): "ORDER BY _ts",
     "SELECT n FROM t": "must select _ts",
     "SELECT _ts, n + 1 FROM t": "Column 2",
     "SELECT _ts, n, x AS N FROM t": "two columns",

@@ -44,9 +44,9 @@ async def seal(one, name="t"):
 def after_first_query(one, monkeypatch, action):
     query = one.sql.query
 
-    async def query_and_act(*arguments):
+    async def query_and_act(*arguments, **options):
         monkeypatch.setattr(one.sql, "query", query)
-        result = await query(*arguments)
+        result = await query(*arguments, **options)
         await action()
         return result
 

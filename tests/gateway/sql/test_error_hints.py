@@ -27,7 +27,7 @@ def find_hint(clause: str, *parameters: object) -> str | None:
         (["WHERE _key.id = 7"], "from _key.NAME"),
         (["WHERE t._VALUE.id = 7"], "its name as a column"),
         (["WHERE decode(_value) LIKE '%a%'"], "its name as a column"),
-        (["WHERE _headers.trace = 'a'"], "list_filter(_headers"),
+        (["WHERE _headers.trace = 'a'"], "_headers->>'NAME'"),
         (["LIMIT -5"], "ORDER BY _ts DESC"),
         (["WHERE _ts IN '2026-10-24'"], "_ts >= "),
     ],

@@ -19,6 +19,13 @@ NOON = "'2026-01-05T12:00:00-05:00'"
 MATCH = "ORDER BY _ts MEASURES a.{0} AS w PATTERN (a) DEFINE a AS _offset >= 0"
 IN_RANGE = "FROM t WHERE {0} >= '2026-01-01' AND {0} < '2026-02-01'"
 AS_FOR_EVENT_TIME = (
+    f"SELECT count(*) FROM t WHERE EXISTS (FROM range(1) WHERE {{0}} > {NOON})",
+    f"SELECT count(*) FROM (SELECT * RENAME ({{0}} AS w) FROM t) WHERE w > {NOON}",
+    f"SELECT count(*) FROM (SELECT COLUMNS('{{0}}') FROM t) WHERE {{0}} > {NOON}",
+    f"SELECT count(*) FROM t, unnest([{{0}}]) u(w) WHERE w > {NOON} AND w < now()",
+    f"SELECT {{0}} + 2 * INTERVAL 1 second > {NOON} FROM t GROUP BY t.{{0}} + 2 * INTERVAL 1 second > {NOON}",
+    f"SELECT median({{0}}) > {NOON}, list({{0}} ORDER BY _ts)[15] > {NOON} FROM t WHERE _offset > 3",
+    f"SELECT least(coalesce({{0}}, now()), now()) > {NOON}, {{0}} AT TIME ZONE 'CET' > '2026-01-05 12:00' FROM t",
     "SELECT list_filter([1, 2], lambda {0}: {0} > 1)[1] FROM t",
     f"SELECT count(*) FROM t WHERE {{0}} >= {NOON} AND now() - INTERVAL 100 years < t.{{0}}",
     f"SELECT count(*) FROM t WHERE {{0}} BETWEEN {NOON} AND current_timestamp OR {{0}} IN ('2026-01-05 03:00:00+02')",

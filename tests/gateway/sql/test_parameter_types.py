@@ -6,10 +6,9 @@ import duckdb
 import pyarrow as pa
 import pytest
 
+from gateway.sql.bound_plan import SERIALIZE_PLAN, create_empty_table
 from gateway.sql.parameter_types import (
-    SERIALIZE_PLAN,
     ParameterType,
-    create_empty_table,
     find_cast_parameters,
     infer_parameter_types,
 )

@@ -248,7 +248,7 @@ async def test_slow_work_runs_outside_the_event_loop(tmp_path: Path, monkeypatch
 
         return record_call
 
-    for name in ("build_listing", "analyze_statement", "find_time_ranges", "deduplicate_names"):
+    for name in ("build_listing", "analyze_statement", "bind_names", "deduplicate_names"):
         monkeypatch.setattr(service_module, name, watched(name))
     long = f"SELECT count(*) FROM information_schema.columns WHERE ordinal_position IN ({', '.join(['1'] * 1_000)})"
     async with time_node(tmp_path, FakeClock(START_MS)) as node, run_sql_service(node, tmp_path) as sql:
@@ -258,7 +258,7 @@ async def test_slow_work_runs_outside_the_event_loop(tmp_path: Path, monkeypatch
     assert {name for name, _ in calls} == {
         "build_listing",
         "analyze_statement",
-        "find_time_ranges",
+        "bind_names",
         "deduplicate_names",
     }
     assert not any(is_in_loop for _, is_in_loop in calls)

@@ -5,10 +5,11 @@ from datetime import UTC, datetime
 
 import pytest
 
+from gateway.sql.binder import bind_names
 from gateway.sql.constant_times import StatementInputs, fold_interval_us, fold_timestamp_us
 from gateway.sql.parser import SERIALIZE
+from gateway.sql.pushdown.table_filters import TableFilters
 from gateway.sql.syntax_tree import Json, get_node, get_nodes
-from gateway.sql.time_pruning import find_time_ranges
 from store.model.events import ALL_TIME, TimeRange
 from tests.support.duckdb_engine import Duck
 
@@ -80,7 +81,7 @@ def test_intervals_have_the_same_length_as_in_duckdb() -> None:
         ("SELECT * FROM t WHERE _ts >= '2026-01-01' OR n = 5", ALL_TIME),
         ("SELECT * FROM t WHERE _ts >= $since AND _ts < $since + INTERVAL 31 DAYS", JANUARY),
         ("SELECT * FROM t WHERE _ts >= $1", FROM_JANUARY),
-        ("SELECT * FROM t WHERE NOT _ts < '2026-01-01'", ALL_TIME),
+        ("SELECT * FROM t WHERE NOT _ts < '2026-01-01'", FROM_JANUARY),
         ("SELECT * FROM t WHERE _ts > now() - INTERVAL 1 DAY", TimeRange(first_ms=1_800_000_000_000 - DAY_MS + 1)),
         ("SELECT * FROM t WHERE _ts < now()", ALL_TIME),
         ("SELECT * FROM t JOIN u ON t.n = u.n WHERE t._ts >= '2026-01-01'", FROM_JANUARY),
@@ -95,8 +96,16 @@ def test_intervals_have_the_same_length_as_in_duckdb() -> None:
         ("SELECT * FROM t TABLESAMPLE 10% WHERE _ts >= '2026-01-01'", ALL_TIME),
         ("SELECT *, (SELECT max(n) FROM t) FROM t WHERE _ts >= '2026-01-01'", ALL_TIME),
         ("SELECT * FROM t WHERE _ts >= '2026-01-10' UNION FROM t WHERE _ts >= '2026-01-01'", FROM_JANUARY),
-        ("WITH x AS (FROM t WHERE _ts >= '2026-01-01') SELECT * FROM x WHERE _ts >= '2026-01-20'", FROM_JANUARY),
+        (
+            "WITH x AS (FROM t WHERE _ts >= '2026-01-01') SELECT * FROM x WHERE _ts >= '2026-01-20'",
+            TimeRange(first_ms=JANUARY.first_ms + 19 * DAY_MS),
+        ),
+        ("FROM u RIGHT JOIN t USING (_ts) WHERE _ts BETWEEN '2026-01-01' AND now()", FROM_JANUARY),
+        ("FROM t FULL JOIN u USING (_ts) WHERE _ts >= '2026-01-01'", ALL_TIME),
+        ("FROM t WHERE NOT EXISTS (FROM range(1) WHERE _ts >= '2026-01-01')", ALL_TIME),
+        ("FROM (SELECT COLUMNS('_ts') FROM u) NATURAL LEFT JOIN v, t WHERE _ts >= '2026-01-01'", ALL_TIME),
     ],
 )
 def test_the_time_range_of_a_statement_is_derived(text: str, span: TimeRange) -> None:
-    assert find_time_ranges(parse_tree(text), GIVEN)["t"] == span
+    tree = parse_tree(text)
+    assert TableFilters(tree, bind_names(tree, dict.fromkeys("tTuv"), {}), GIVEN).get_span("t") == span

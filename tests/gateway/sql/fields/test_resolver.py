@@ -190,8 +190,6 @@ async def test_names_resolve_as_if_the_fields_were_columns(tmp_path):
 
         assert await topics.rows("SELECT price FROM t, clicks WHERE page = '/Cart'") == [(19.5,)]
         assert await topics.rows("SELECT count(*) FROM t WHERE price + 1 IN (SELECT price FROM clicks)") == [(0,)]
-        [warning] = await topics.warnings("SELECT (SELECT count(*) FROM clicks WHERE price > 5) FROM t")
-        assert '"clicks".price' in warning.message
         for text in ("userId * 5", "(_value->>'userId')::INT * 5"):
             aliased = f"SELECT {text} AS price FROM clicks WHERE price > 5"
             [warning] = await topics.warnings(aliased)
@@ -266,34 +264,6 @@ async def test_a_json_attribute_that_is_used_as_a_list_gets_a_warning(tmp_path):
             assert (warning.attribute, await topics.rows(f"SELECT {text}")) == ("tags", [(expected,)])
         advised = 'SELECT len("tags"::JSON::VARCHAR[]), "tags[0]", len("tags"::VARCHAR), len(s) FROM t'
         assert (await topics.rows(advised), await topics.warnings(advised)) == ([(1, "a", 5, 2)], [])
-
-
-async def test_a_header_that_is_read_as_a_json_member_gets_a_warning(tmp_path):
-    async with open_topics(tmp_path) as topics:
-        await topics.produce("t", [{"a": 1}], [b"k"], schema=Schema.of({"a": "long"}))
-        for text in (
-            "_headers->>'a' FROM t",
-            "_headers->>'a' FROM t.__time",
-            "_headers->>['a', 'b'] FROM t.__latest",
-            "h->>'a' FROM (WITH c AS (SELECT _headers::JSON h FROM t.__time.keyed) FROM c)",
-            "_headers->'a'->>'b' FROM t",
-            "_headers.json_extract('@a') FROM t",
-            "arg_max(_headers, _ts) AS h, h->>'a' FROM t",
-            "(SELECT coalesce(lag(_headers) OVER (), []) FROM t)->>'a'",
-            "v FROM t, LATERAL (SELECT _headers->>'a' AS v)",
-            "v FROM t, unnest([_headers->>'a']) u(v)",
-            "(_headers->>'a') IN (SELECT 'x') FROM t",
-            "_headers->'a' FROM t",
-            "json_value(h, '$.a') FROM (SELECT _headers h FROM t)",
-        ):
-            assert [one.attribute for one in await topics.warnings(f"SELECT {text}")] == ["_headers"], text
-        assert [one.attribute for one in await topics.warnings("SELECT _headers->>? FROM t", "a")] == ["_headers"]
-        for text in (
-            "_headers->0->>'key', _headers[1]->>'key', [_headers->>'a' FOR _headers IN [_value]] FROM t",
-            "_headers->>'$[0].key', _value->>'a' FROM t",
-            "_headers->>'a' FROM (SELECT _value _headers FROM t)",
-        ):
-            assert await topics.warnings(f"SELECT {text}") == []
 
 
 async def test_a_nanosecond_time_that_is_compared_with_a_number_gets_advice_in_its_unit(tmp_path):

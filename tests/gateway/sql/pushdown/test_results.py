@@ -6,6 +6,7 @@ from dataclasses import replace
 import duckdb
 import pytest
 
+from gateway.sql.binder import bind_names
 from gateway.sql.constant_times import StatementInputs
 from gateway.sql.parser import SERIALIZE
 from gateway.sql.pushdown import results
@@ -38,7 +39,9 @@ def write_values(tmp_path, monkeypatch):
         scan = ScanPlan(sources=[RunFile(path, write_run(path, RunKind.MAIN, SCHEMA, [batch]))], schema=SCHEMA)
 
         def count(text):
-            plan = plan_whole_statement(json.loads(duckdb.execute(SERIALIZE, [text]).fetchone()[0]), {"t": SCHEMA})
+            plan = plan_whole_statement(
+                bind_names(json.loads(duckdb.execute(SERIALIZE, [text]).fetchone()[0]), {"t": SCHEMA}, {})
+            )
             try:
                 rows = results.query_store(bind_plan(plan, Constants(StatementInputs(0, {}))), scan)
             except NotPushableError as error:

@@ -8,9 +8,10 @@ import duckdb
 import pyarrow as pa
 import pytest
 
+from gateway.sql.binder import bind_names
 from gateway.sql.expressions import AGGREGATE_FUNCTIONS, PER_ROW_FUNCTIONS
 from gateway.sql.parser import SERIALIZE
-from gateway.sql.pushdown import binding, results, scopes
+from gateway.sql.pushdown import binding, inputs, results
 from gateway.sql.pushdown.plans import NotPushableError, SelectPlan, SortKey
 from gateway.sql.pushdown.rules import plan_statement
 from gateway.sql.statement import FORBIDDEN_FUNCTIONS
@@ -263,7 +264,11 @@ async def test_a_rewritten_statement_never_loses_the_parentheses_around_a_limit(
 def test_repetition_does_not_multiply_the_work_of_the_node(monkeypatch):
     def plan(text):
         tree = json.loads(plain.execute(SERIALIZE, [text]).fetchall()[0][0])
-        return [one for one in plan_statement(tree, {"t": Schema.of(ATTRIBUTES)}) if isinstance(one, SelectPlan)]
+        return [
+            one
+            for one in plan_statement(bind_names(tree, {"t": Schema.of(ATTRIBUTES)}, {}))
+            if isinstance(one, SelectPlan)
+        ]
 
     with duckdb.connect(config={"threads": 1}) as plain:
         assert not plan("SELECT *, *, *, *, * FROM t LIMIT 1")
@@ -272,7 +277,7 @@ def test_repetition_does_not_multiply_the_work_of_the_node(monkeypatch):
         assert plan(f"SELECT {'_value, ' * 5} FROM t LIMIT 1")[0].output is None
         text = f"WITH a AS (FROM t WHERE n IN {(*range(50),)}) " + " UNION ALL ".join(["SELECT max(x) FROM a"] * 10)
         assert len(plan(text)) == 10
-        monkeypatch.setattr(scopes, "REREAD_NODES_MAX", 300)
+        monkeypatch.setattr(inputs, "REREAD_NODES_MAX", 300)
         assert len(plan(text)) == 3
 
 

@@ -5,10 +5,11 @@ import json
 import duckdb
 import pytest
 
+from gateway.sql.binder import bind_names
 from gateway.sql.constant_times import StatementInputs
 from gateway.sql.parser import SERIALIZE
 from gateway.sql.pushdown.descriptions import describe_filters
-from gateway.sql.pushdown.table_filters import find_table_filters
+from gateway.sql.pushdown.table_filters import TableFilters
 from store.model.schema import Schema
 from store.query.planner import ScanPlan
 
@@ -42,5 +43,5 @@ SCAN = ScanPlan(sources=[], schema=Schema.of({"n": "long", "word": "string", "du
 )
 def test_only_conjuncts_that_cannot_change_the_result_filter_a_topic(text, expected):
     tree = json.loads(duckdb.execute(SERIALIZE, [text]).fetchone()[0])
-    filters = find_table_filters(tree, dict.fromkeys(("t", "T", "u"), SCAN), StatementInputs(0, {"1": 5}))
-    assert describe_filters(filters["t"].conditions) == expected
+    filters = TableFilters(tree, bind_names(tree, dict.fromkeys("tTu", SCAN.schema), {}), StatementInputs(0, {"1": 5}))
+    assert describe_filters(filters.list_conditions("t", SCAN)) == expected

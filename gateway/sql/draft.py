@@ -1,0 +1,101 @@
+"""A statement on its way through the passes (`passes.py`), with all that they may need to know."""
+
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Flag, auto
+from typing import TYPE_CHECKING
+
+from store.inspection.topic_warnings import TopicWarning
+from store.model.schema import Schema
+from store.query.planner import ScanPlan
+
+from .binder import bind_names
+from .bindings import Binding
+from .bound_plan import build_probe, create_empty_table, fetch_plan, mark_expressions, read_marked_types
+from .constant_times import StatementInputs
+from .fields.resolver import FieldResolver
+from .match_recognize_table import PlannedMatch
+from .parser import SqlParser
+from .process import SqlConnection
+from .pushdown.rewriting import Pushdown
+from .quoting import quote_name
+from .result_schema import table_schema, view_schema
+from .statement import Statement
+from .syntax_tree import Json
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+
+class Purpose(Flag):
+    DESCRIBE = auto()
+    DEFINE = auto()
+    """The result is stored as the template of a materialized view, which nodes of the last release run too."""
+    RUN = auto()
+    STEP = auto()
+    """A stored materialized view runs it, and an error would block that."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Draft:
+    """Mappings are keyed by table name. `schemas` includes the undeclared fields. Its methods block."""
+
+    purpose: Purpose
+    statement: Statement
+    inputs: StatementInputs
+    schemas: Mapping[str, Schema | None]
+    others: Mapping[str, Sequence[str]]
+    """The columns of the views and the pattern matches."""
+    matches: Mapping[str, PlannedMatch]
+    listings: Mapping[str, Callable[[], pa.Table]]
+    fields: FieldResolver | None
+    connection: SqlConnection
+    parser: SqlParser
+    current_binding: Binding | None
+    """None after a change of the tree."""
+    scans: Mapping[str, ScanPlan] = field(default_factory=dict[str, ScanPlan])
+    """The topics' events, if the statement is run."""
+    may_push_down: bool = False
+    pushdown: Pushdown = field(default_factory=lambda: Pushdown([], []))
+    warnings: list[TopicWarning] = field(default_factory=list[TopicWarning])
+    needs_event_order: bool = False
+
+    @property
+    def tree(self) -> Json:
+        return self.statement.tree
+
+    @property
+    def binding(self) -> Binding:
+        self.current_binding = self.current_binding or bind_names(self.tree, self.schemas, self.others)
+        return self.current_binding
+
+    def list_tables(self) -> dict[str, pa.Schema]:
+        tables = {name: self.matches[name].schema if name in self.matches else view_schema() for name in self.others}
+        tables |= {name: build().schema for name, build in self.listings.items()}
+        return tables | {name: table_schema(one) for name, one in self.schemas.items()}
+
+    def find_types(
+        self,
+        expressions: Iterable[Json],
+        casts: Mapping[int, str] | None = None,
+        tables: Mapping[str, pa.Schema] | None = None,
+    ) -> dict[int, str]:
+        """Return DuckDB's types for operands, by their ids. It has none for literals, or if it rejects the statement.
+
+        `casts` converts some operands for the operators that use them, and `tables` replaces the tables' types.
+        """
+        operands = [one for one in expressions if one["class"] not in {"CONSTANT", "PARAMETER"}]
+        if not (marks := mark_expressions(self.binding, operands)):
+            return {}
+        for name, schema in (tables := tables or self.list_tables()).items():
+            create_empty_table(self.connection, name, schema.empty_table())
+        probe = build_probe(self.tree, marks, casts or {}, self.inputs.parameters)
+        types = read_marked_types(fetch_plan(self.connection, self.parser, probe)[0] or {})
+        for name in tables:
+            self.connection.run(f"DROP TABLE IF EXISTS {quote_name(name)}")
+        return {number: types[mark] for number, mark in marks.items() if mark in types}

@@ -1,0 +1,65 @@
+"""The ordered list of passes that prepare a bound statement for DuckDB (docs/decisions/0112). They block.
+
+A pass checks the draft or rewrites its tree in place, and returns whether the tree has changed. The next pass then gets
+a new binding, and result columns keep their names.
+"""
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from .draft import Draft, Purpose
+from .expressions import has_star
+from .header_members import read_header_members
+from .json_arguments import decode_json_arguments
+from .json_subscripts import check_subscripts
+from .modifier_nesting import nest_misplaced_modifiers
+from .nanosecond_times import convert_times
+from .parser import make_select
+from .pushdown.rewriting import push_down
+from .syntax_tree import get_nodes
+from .tie_breaking import break_ties, nest_sorted_unions, order_first_and_last
+
+
+def _push_down(draft: Draft) -> bool:
+    if draft.may_push_down:
+        draft.pushdown = push_down(draft.binding, draft.scans, draft.inputs, draft.connection, draft.parser)
+    return bool(draft.pushdown.tables)
+
+
+def _decode_json_arguments(draft: Draft) -> bool:
+    return decode_json_arguments(draft.tree, partial(draft.parser.format_expression, draft.connection))
+
+
+_RUNNING: Final = Purpose.RUN | Purpose.STEP
+_ALWAYS: Final = _RUNNING | Purpose.DESCRIBE | Purpose.DEFINE
+PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
+    (check_subscripts, _ALWAYS),
+    (nest_misplaced_modifiers, _ALWAYS),
+    # DuckDB may be unable to bind the statement until its times are converted, so other users of types follow.
+    (convert_times, ~Purpose.DEFINE),
+    (read_header_members, _ALWAYS),
+    (order_first_and_last, ~Purpose.DESCRIBE),
+    (nest_sorted_unions, _RUNNING),
+    (break_ties, _RUNNING),
+    (_push_down, _RUNNING),
+    (_decode_json_arguments, ~Purpose.DEFINE),
+)
+"""Each pass with its purposes. A template omits the rewrites that each of its steps gets anyway."""
+
+
+def run_passes(draft: Draft) -> None:
+    """Raises: InvalidQueryError."""
+    items = [item for one in draft.binding.selects for item in get_nodes(one.node, "select_list")]
+    # An alias would rename every column that a star expands to, and a materialized view must name its own.
+    items = [one for one in items if "alias" not in one and not has_star(one) and draft.purpose is not Purpose.DEFINE]
+    unnamed = [(one, json.dumps(one)) for one in items]
+    for run, purposes in PASSES:
+        if draft.purpose in purposes and run(draft):
+            draft.statement, draft.current_binding = replace(draft.statement, text=None), None
+            for item, original in unnamed:
+                if "alias" not in item and json.dumps(item) != original:
+                    text = draft.parser.format_sql(draft.connection, make_select(json.loads(original)))
+                    item["alias"] = text.removeprefix("SELECT ")
