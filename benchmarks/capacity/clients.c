@@ -555,6 +555,7 @@ int main(int count, char **arguments) {
     run();
     report("total", &total), getchar();
     /* Abandoned sessions would fill the broker's cache, and later runs would get none. */
+    for (int at = 0; at < broker_count; at++) open_connection(&brokers[at].control, brokers[at].port); /* after idling */
     FOR_EACH_CONNECTION(c) {
         Connection *control = &brokers[c->broker].control;
         if (c->session_id) put_fetch(control, 0, c->session_id, -1, NULL, 0), call(control);
