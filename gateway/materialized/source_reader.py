@@ -14,6 +14,7 @@ from sharding.api.materialized import StepQuery
 from sharding.api.streams import ResultMetadata, StreamApi, StreamSnapshot
 from sharding.streams.as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_query_token
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError
+from store.inspection.topic_warnings import TopicWarning
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.queries import EventsQuery
@@ -70,9 +71,11 @@ class SourceReader:
             is_small = sum(ends) - sum(firsts) <= INLINE_EVENTS_MAX
             return await (_run(select) if is_small else anyio.to_thread.run_sync(select))
 
-    async def find_end_ms(self) -> int:
-        """Return a time after all events."""
-        return 1 + max(min(one.last_ms or 0, TIMESTAMP_MS_MAX - 1) for one in await self._stream.list_partition_ends())
+    async def find_warnings(self, span: TimeRange, firsts: Sequence[int]) -> Sequence[TopicWarning]:
+        """Return the warnings about the events of a range, from the offsets `firsts` on if there are any."""
+        after = AsOfToken(TOKEN_FORMAT, self._stream.topic.topic_id.bytes, 0, [*firsts]).pack() if firsts else None
+        with _use(snapshot := await self._stream.take_snapshot(span, after=after)):
+            return await snapshot.find_warnings(None)
 
     async def find_first_ms(self, span: TimeRange) -> int:
         """Return the time of the first event in a range, or the range's end."""

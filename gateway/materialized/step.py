@@ -29,6 +29,7 @@ from sharding.errors import TimedOutError
 from sharding.streams.as_of_tokens import AsOfToken
 from sharding.topics.configs import get_int_config
 from store.errors import InvalidQueryError, QueryTooLargeError
+from store.inspection.fault_reports import find_fault_key
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
@@ -57,6 +58,8 @@ LIGHT_WIDTH_MS_MAX: Final = 600_000
 DIVISIBLE_S_MAX: Final = 10.0
 """The time limit for a range of several windows. A single one has the time limit of SQL."""
 REPAIR: Final = "To continue, run CREATE OR REPLACE MATERIALIZED VIEW."
+_UPSTREAM_STATES: Final = frozenset(("missed", "skipped", "blocked", "catching_up"))
+"""The warnings of a source that is a materialized view, which a step takes from the position of that."""
 _QUERY_ERRORS: Final = (InvalidQueryError, QueryTooLargeError, TimedOutError, TimeoutError, SqlEndedError)
 
 
@@ -309,6 +312,10 @@ class Step:
         if not self._source.is_materialized and _get_closed_ms(token) < span.end_ms:
             raise StaleSnapshotError("The source's watermark has not reached the time of the step.")
         times, position = (max(span.first_ms, first_event_ms), span.end_ms), self.position
+        warnings = [one for one in result.meta.warnings if one.affects_result and one.problem not in _UPSTREAM_STATES]
+        is_unchecked = any(one.problem == "unchecked" for one in warnings) and span.end_ms > position.complete_before_ms
+        if is_unchecked and self._is_divisible(TimeRange(first_ms=times[0], end_ms=times[1])):
+            raise QueryTooLargeError("The range has too many records to check them for faults.")
         if len(table := pa.Table.from_batches(batches, result.schema)):
             schema, bytes_max = self._view.schema, get_int_config(self._view.configs, "max.message.bytes")
             assert schema is not None, "A materialized view always has a schema."
@@ -318,18 +325,19 @@ class Step:
             _check_size(sum(map(len, self._batches)))
             position = replace(position, non_finite=position.non_finite.add(rows.non_finite_count, *times))
         mistyped = position.mistyped
-        for one in result.meta.warnings:
-            if one.problem == "mistyped":
-                mistyped = mistyped.add(one.count, *times)
-            elif one.problem == "unreadable" and self._is_unread(one):
-                # This comes from a sample of the newest records, which may belong to a later step.
-                mistyped = mistyped.add(one.count, times[0], max(span.end_ms, await self._reader.find_end_ms()))
+        if warnings:
+            count = await self._count_faults(warnings, span)
+            # A sample's warning recurs in many steps, so it extends the range, and adds nothing to the count.
+            mistyped = replace(mistyped.add(1, *times), count=max(mistyped.count + count, 1))
         self.position = replace(position, mistyped=mistyped)
         return token
 
-    def _is_unread(self, warning: TopicWarning) -> bool:
-        offsets = self._before.offsets
-        return not 0 <= warning.partition < len(offsets) or warning.offset >= offsets[warning.partition]
+    async def _count_faults(self, warnings: Sequence[TopicWarning], span: TimeRange) -> int:
+        """Count the faults of a query, without those of events that an earlier step has read."""
+        keys, is_late = {*map(find_fault_key, warnings)} - {None}, span.end_ms <= self._before.complete_before_ms
+        if keys and (is_late or self._query.lookback_ms):
+            warnings = await self._reader.find_warnings(span, self._before.offsets if is_late else ())
+        return sum(one.count for one in warnings if find_fault_key(one) in keys)
 
     def _check_allowed(self) -> None:
         context = self._context

@@ -1,20 +1,28 @@
 """The tables `topic.__latest`, which have the last record of each key of a topic."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final
 
 from sharding.api.materialized import QueryKind
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot, WriterSchemas
+from sharding.errors import ShardingError
+from sharding.topics.configs import is_compacted
 from store.errors import RegistryAwayError
 from store.inspection.topic_warnings import TopicWarning
+from store.model.events import TIMESTAMP_MS_MIN
 from store.model.queries import AnyOf, Filter
-from store.query.latest_records import LatestRecords, select_latest
+from store.model.timestamps import format_timestamp_ms
+from store.query.latest_records import Conflicts, LatestRecords, find_spellings, select_latest
 from store.query.planner import ScanPlan
 
 from .execution import StatementExecutor
 from .pushdown.table_filters import TableFilters
 from .statement import Statement
 from .table_names import LATEST_SUFFIX
+
+_REWRITE: Final = "write the current rows to a new topic"
 
 
 async def open_latest_tables(
@@ -23,6 +31,7 @@ async def open_latest_tables(
     snapshots: Mapping[str, StreamSnapshot],
     filters: TableFilters,
     executor: StatementExecutor,
+    now_ms: int,
 ) -> tuple[dict[str, ScanPlan], list[TopicWarning]]:
     """Return the events of each such table by its name in the statement, and warnings about omitted or stale rows.
 
@@ -31,9 +40,9 @@ async def open_latest_tables(
     if not statement.latest:
         return {}, []
     plans = {name: snapshots[statement.tables[name]].scan_plan for name in statement.latest}
+    alternatives: dict[str, list[Sequence[Filter]]] = {}
 
     def select(_: object) -> dict[str, LatestRecords]:
-        alternatives = dict[str, list[Sequence[Filter]]]()
         for name in sorted(plans):
             conditions = filters.list_conditions(name, plans[name])
             alternatives.setdefault(statement.tables[name], []).append(conditions)
@@ -50,6 +59,20 @@ async def open_latest_tables(
             cause = "its keys have different schemas, and are compared as bytes"
             advice = "If the key's type has changed, delete the topic and take a new snapshot."
             warnings.append(_describe_stale(topic, one, cause, advice))
+        elif one.has_mixed_forms:
+            plan, conditions = snapshots[topic].scan_plan, [AnyOf(alternatives[topic])]
+            if (spelled := await _find_spellings(plan, conditions, node.streams.writer_schemas, executor)).key_count:
+                advice = f"Give all producers the same key serializer, and {_REWRITE}."
+                warnings.append(_describe_stale(topic, one, "keys have several spellings", advice, spelled))
+        if one.spread.key_count:
+            advice = (
+                f"Give all producers the same partitioner (in librdkafka, partitioner=murmur2_random), and {_REWRITE}."
+                " To delete such a key, send a tombstone to each of its partitions."
+            )
+            warnings.append(_describe_stale(topic, one, "keys are in several partitions", advice, one.spread))
+        first_ms = min(filters.get_span(name).first_ms for name in plans if statement.tables[name] == topic)
+        if first_ms < (intact_ms := await _find_intact_ms(node, topic, snapshots[topic], now_ms)):
+            warnings.append(_describe_expired(topic, one, intact_ms))
         # The last window or match of a key does not claim to be the key's current state.
         if topic in views and views[topic].query.kind in {QueryKind.ROW, QueryKind.DEDUPLICATION}:
             cause = "a materialized view passes on neither tombstones nor the updates that its query omits"
@@ -66,16 +89,56 @@ async def _are_several_schemas(ids: Sequence[int], schemas: WriterSchemas) -> bo
         return True
 
 
-def _describe_stale(topic: str, found: LatestRecords, cause: str, advice: str) -> TopicWarning:
+async def _find_spellings(
+    plan: ScanPlan, conditions: Sequence[Filter], schemas: WriterSchemas, executor: StatementExecutor
+) -> Conflicts:
+    found, missing = await executor.run(lambda _: find_spellings(plan, conditions, schemas.registered))
+    with suppress(RegistryAwayError):
+        if [one for one in missing if await schemas.load(one)]:
+            found, _ = await executor.run(lambda _: find_spellings(plan, conditions, schemas.registered))
+    return found
+
+
+async def _find_intact_ms(node: NodeApi, name: str, snapshot: StreamSnapshot, now_ms: int) -> int:
+    """Return the time from which retention has left a topic's events. Those that a client deleted do not count."""
+    topic, deleted = node.topics.get(name), snapshot.deleted_ends
+    if not is_compacted(topic.configs) and node.streams.get(name).describe_sealed_splits():
+        expired = zip(node.materialized.get_expired_offsets(topic.topic_id.bytes), deleted, strict=False)
+        has_expired = any(end > own for end, own in expired)
+        return node.materialized.get_expired_ms(topic.topic_id.bytes) + 1 if has_expired else TIMESTAMP_MS_MIN
+    intact_ms, reads = TIMESTAMP_MS_MIN, node.partition_reads
+    for index, bounds in enumerate(await reads.list_offset_ranges([(topic, one) for one in range(len(deleted))])):
+        if bounds is not None and bounds[0] > deleted[index]:
+            first = None
+            with suppress(ShardingError):  # A query at a weak consistency level needs no leader.
+                first = await reads.find_by_offset(topic, index, bounds[0])
+            age_ms = max(0, node.topic_admin.describe_retention(topic).records.age_ms)
+            intact_ms = max(intact_ms, now_ms - age_ms if first is None else first.timestamp_ms)
+    return intact_ms
+
+
+def _describe_expired(topic: str, found: LatestRecords, intact_ms: int) -> TopicWarning:
+    advice = (
+        f"For the keys that have changed since then, add _ts >= '{format_timestamp_ms(intact_ms)}', or a later time. To"
+        f" keep all keys, {_REWRITE} with cleanup.policy=compact."
+    )
+    return _describe_stale(topic, found, "retention has removed its oldest records", advice)
+
+
+def _describe_stale(
+    topic: str, found: LatestRecords, cause: str, advice: str, conflicts: Conflicts | None = None
+) -> TopicWarning:
+    count, (partition, offset) = conflicts or Conflicts(found.read_count)
+    keys = f": {count:,} in all, such as the one at offset {offset} of partition {partition}" if conflicts else ""
     return TopicWarning(
         topic=topic,
         problem="unchecked",
-        count=found.read_count,
+        count=count,
         total=found.read_count,
-        partition=-1,
-        offset=-1,
+        partition=partition,
+        offset=offset,
         cause=cause,
-        message=f"{topic}{LATEST_SUFFIX} may have deleted or outdated rows, because {cause}. {advice}",
+        message=f"{topic}{LATEST_SUFFIX} may have missing, deleted or outdated rows, because {cause}{keys}. {advice}",
     )
 
 

@@ -407,7 +407,8 @@ class SqlService:
         _, inputs, requester, executor, _ = request
         draft, filters, by_topic, topics = await self._open(analyzed, request)
         statement, fields, matches, warnings = draft.statement, draft.fields, draft.matches, draft.warnings
-        latest, omissions = await open_latest_tables(self._node, statement, by_topic, filters, executor)
+        now_ms = (inputs.now_us or 0) // 1_000
+        latest, omissions = await open_latest_tables(self._node, statement, by_topic, filters, executor, now_ms)
         stored = {name: by_topic[statement.tables[name]].scan_plan for name in draft.schemas} | latest
         draft.scans = {
             name: fields.extend_scan(name, one, filters.get_span(name)) if fields else one

@@ -232,6 +232,8 @@ class StreamSnapshot:
     find_warnings: Callable[[Collection[str] | None], Awaitable[Sequence[TopicWarning]]]
     """Returns the warnings for a query that uses these columns, or all of them for None."""
     release: Callable[[], None] = lambda: None
+    deleted_ends: Sequence[int] = ()
+    """For each partition, the offset below which a client has deleted the records, or `after` hides them."""
 
 
 class StreamApi(Protocol):

@@ -192,6 +192,7 @@ class ClusterStream(TopicStream):
             read.make_metadata,
             lambda _: None,
             partial(self._status.find_warnings, self._local, read, consistency),
+            deleted_ends=point.first_offsets,
         )
 
     async def wait_for_records(self, as_of: str, wait_s: float) -> bool:

@@ -16,11 +16,11 @@ from store.decoding.decode_failures import FAILURES_MAX
 from store.errors import StoreError
 from store.inspection.attribute_warnings import NOTHING_INSPECTED, Inspection
 from store.inspection.located_records import SampledRecord
-from store.inspection.range_warnings import MistypedValues, merge_warnings
+from store.inspection.range_warnings import MistypedValues, merge_warnings, warn_uncounted
 from store.inspection.topic_warnings import TopicWarning, select_warnings
-from store.inspection.value_counts import ValueCounts, list_sources
+from store.inspection.value_counts import ValueCounts, list_sources, map_fault_keys
 from store.model.events import TIMESTAMP_MS_MAX
-from store.runs.manifest import MISTYPED_COUNTS_FROM
+from store.runs.manifest import FAULT_COUNTS_FROM, MISTYPED_COUNTS_FROM
 
 from ..api.consistency import Consistency, ConsistencyLevel
 from ..api.streams import DecodeFailureDescription, PartitionEnd, SplitDescription, WatermarkDescription
@@ -205,7 +205,10 @@ class RemoteStatus:
             total = (await read.count_events(point.span)).count if any(one.found_count for one in found) else 0
         except (ShardingError, StoreError) as error:
             self._logger.warning("Cannot count the mistyped values of topic %r: %s", name, error)
-            return await sample()
+            return [*await sample(), *warn_uncounted(name, local.topic.schema, columns)]
+        if not self._coordinator.node.may_use(FAULT_COUNTS_FROM):
+            uncounted = map_fault_keys(schema, names).keys() - names
+            found += [MistypedValues(key, 0, is_complete=False, example=None) for key in uncounted]
         return merge_warnings(sampled, found, topic=name, schema=schema, columns=columns, total=total)
 
     async def _find_sampled(

@@ -17,7 +17,7 @@ from store.errors import StoreError
 from store.inspection.topic_warnings import TopicWarning
 from store.limits.nonblocking import cancellable
 from store.query.planner import PlanCounts
-from store.runs.manifest import MISTYPED_COUNTS_FROM, TickValue
+from store.runs.manifest import FAULT_COUNTS_FROM, MISTYPED_COUNTS_FROM, TickValue
 
 from ..api.consistency import ConsistencyLevel
 from ..cluster.topics import TopicCache
@@ -185,6 +185,8 @@ class PartServer:
         try:
             if isinstance(operation, FindMistyped):
                 values = await self._streams.monitor.mistyped.find(local, found.view.reading, span, operation.columns)
+                if not self._node.may_use(FAULT_COUNTS_FROM):
+                    values = [one for one in values if one.key in operation.columns]
                 data = msgspec.msgpack.encode(values)
                 return PartResponse(data=data, has_more=False, counts=PlanCounts(), missing_schemas=())
             if not isinstance(operation, ReadEvents):

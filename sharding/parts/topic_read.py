@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 
 from store.aggregation.partial_aggregate import PartialAggregate
+from store.decoding.faults import split_key
 from store.decoding.schema_cache import sort_schema_ids
 from store.inspection.range_warnings import MistypedValues
 from store.model.events import ALL_TIME, TimeRange
@@ -339,9 +340,11 @@ class EventReader:
 
 
 def _is_suspect(manifest: SplitManifest, columns: Sequence[str]) -> bool:
-    """Return whether a split with the current attributes may have mistyped values in these columns."""
-    counts = [run.mistyped for run in manifest.runs]
-    return bool(manifest.missing_schemas) or any(one is None or not one.keys().isdisjoint(columns) for one in counts)
+    """Return whether a split with the current attributes may have faults in these columns."""
+    counts = [run.mistyped if run.counts_all_faults else None for run in manifest.runs]
+    return bool(manifest.missing_schemas) or any(
+        one is None or any(split_key(key)[1] in ("", *columns) for key in one) for one in counts
+    )
 
 
 def make_part_query(query: EventsQuery, *, is_whole: bool) -> EventsQuery:

@@ -7,7 +7,7 @@ have none of these, and the live index has counted no fault in the others, a sam
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from store.inspection.time_units import is_plausible
+from store.decoding.faults import is_plausible
 from store.model.fields import TIMESTAMPS
 from store.model.schema import Schema
 from store.runs.reader import RunFile

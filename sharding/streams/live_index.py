@@ -108,7 +108,7 @@ class DecodedEvents:
     lacking_schemas: frozenset[SchemaId] = frozenset()
     writers: Sequence[Writer] = ()
     faults: Mapping[str, Faults] = field(default_factory=dict[str, Faults])
-    is_mistyped: Mapping[str, BoolArray] = field(default_factory=dict[str, BoolArray])
+    is_faulty: Mapping[str, BoolArray] = field(default_factory=dict[str, BoolArray])
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +184,7 @@ class LivePartition:
         self._erased: tuple[Sequence[Erasure], Int64Array] = (), np.zeros(0, np.int64)
         self._index = TimeIndex(partition, schema, has_keys=has_keys)
         self._keys = make_table() if has_keys else None
-        self._decoder = None if schema is None else AttributeDecoder(schema, registered)
+        self._decoder = None if schema is None else AttributeDecoder(schema, registered, checks_units=True)
         # While the index lags, the reset is deferred, because the decoder may be running in a thread.
         self._must_reset_dictionaries = False
         self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []
@@ -261,9 +261,7 @@ class LivePartition:
         decoder.missing_schemas = set()
         decoder.writers.clear()
         values, keys, headers = [located.value_spans()], [located.key_spans()], [located.header_spans()]
-        columns, is_mistyped, not_json_count, multiline_rows = decoder.decode_records(
-            values, keys, headers, is_brief=is_brief
-        )
+        columns, _, not_json_count, is_faulty = decoder.decode_records(values, keys, headers, is_brief=is_brief)
         unread: Sequence[DecodeFailure] = ()
         if not_json_count:
             own = {name: columns[name] for name in decoder.value_columns}
@@ -285,8 +283,8 @@ class LivePartition:
             events.unreadable_count,
             events.end_offset,
             unread=unread,
-            faults=count_faults(decoder.schema, columns, is_mistyped, len(multiline_rows)),
-            is_mistyped=is_mistyped,
+            faults=count_faults(decoder.schema, columns, is_faulty),
+            is_faulty=is_faulty,
             lacking_schemas=frozenset(decoder.missing_schemas),
             writers=[*decoder.writers],
         )
@@ -294,14 +292,14 @@ class LivePartition:
     def insert(self, events: DecodedEvents) -> None:
         """Add the decoded events that follow `indexed_offset` to the index, and wake the queries that wait for them."""
         timestamps, offsets, columns = events.timestamps, events.offsets, events.columns
-        sealed, is_mistyped = self._sealed, events.is_mistyped
+        sealed, is_faulty = self._sealed, events.is_faulty
         cut = sealed.cut_offset(self.partition)
         # The first batch may start below `indexed_offset`, and unsealed events may lie between sealed ones.
         if len(offsets) and (offsets[0] < self.indexed_offset or offsets[0] < cut):
             is_sealed = (offsets < cut) & (timestamps <= sealed.watermark_ms)
             rows = ~is_sealed & (offsets >= self.indexed_offset)
             timestamps, offsets = timestamps[rows], offsets[rows]
-            is_mistyped = {name: mask[rows] for name, mask in is_mistyped.items()}
+            is_faulty = {name: mask[rows] for name, mask in is_faulty.items()}
             columns = {
                 name: Column(
                     column.values[rows], None if column.is_null is None else column.is_null[rows], column.dictionary
@@ -310,7 +308,7 @@ class LivePartition:
             }
         self._snapshot = None
         self._index.insert(timestamps, offsets, columns)
-        self._index.mark_mistyped(timestamps, offsets, is_mistyped)
+        self._index.mark_mistyped(timestamps, offsets, is_faulty)
         self.size_bytes = self._index.size_bytes
         self.not_json_count += events.not_json_count
         self.unread += [(one, self.log.find_sender(one.offset)) for one in events.unread]

@@ -31,8 +31,8 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
         (
             "mistyped",
             position.mistyped,
-            "has read mistyped or unreadable values of its source as null",
-            "Query the source for that time to see the cause.",
+            "may have wrong rows, because its query warned of dropped or misread values",
+            "Run its query for that time to see the cause. After you have corrected that, drop and create it.",
         ),
         (
             "non_finite",

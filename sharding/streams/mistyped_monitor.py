@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 from raft.errors import RaftError
 from raft.tasks import TaskSet, start_task
 from store.errors import DamagedRunError, StoreError
-from store.inspection.range_warnings import Example, MistypedValues, merge_warnings
+from store.inspection.range_warnings import Example, MistypedValues, merge_warnings, warn_uncounted
 from store.inspection.topic_warnings import TopicWarning
 from store.inspection.value_counts import list_sources
 from store.limits.nonblocking import WouldWaitError, before_long_work, without_waiting
@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 
 class MistypedMonitor:
-    """Finds the mistyped values in snapshots of this node's data. The caller must have pinned their runs."""
+    """Finds the faults in snapshots of this node's data. The caller must have pinned their runs."""
 
     def __init__(self, snapshots: QuerySnapshots, tasks: TaskSet, logger: logging.Logger) -> None:
         self._snapshots = snapshots
@@ -51,7 +51,7 @@ class MistypedMonitor:
         span: TimeRange,
         columns: Collection[str] | None,
     ) -> list[TopicWarning]:
-        """Replace the sample's warnings about types by those of a query's range, unless that cannot be read."""
+        """Replace the sample's warnings about faults by those of a query's range, unless that cannot be read."""
         try:
             found = await self.find(local, plan, span, columns)
             if plan.schema is None or not (found or sampled):
@@ -60,23 +60,23 @@ class MistypedMonitor:
             total = await self._run(local, partial(_count_events, plan, span)) if has_values else 0
         except READ_ERRORS as error:
             self._logger.warning("Cannot count the mistyped values of topic %r: %s", local.topic.name, error)
-            return sampled
+            return [*sampled, *warn_uncounted(local.topic.name, plan.schema, columns)]
         return merge_warnings(sampled, found, topic=local.topic.name, schema=plan.schema, columns=columns, total=total)
 
     async def add_older(self, sampled: Sequence[TopicWarning], local: LocalTopic) -> list[TopicWarning]:
-        """Add the attributes of a whole topic whose mistyped values are all older than the sample."""
+        """Add the faults of a whole topic that are all older than the sample."""
         found: list[TopicWarning] = []
         if local.topic.schema is not None:
             with suppress(*READ_ERRORS), local.history.pin():
                 plan = (await self._snapshots.take_local(local, ALL_TIME)).reading
                 found = await self.add_warnings([], local, plan, ALL_TIME, None)
-        known = {one.attribute for one in sampled if one.problem == "mistyped"}
-        return [*sampled, *(one for one in found if one.attribute not in known)]
+        known = {(one.problem, one.attribute) for one in sampled}
+        return [*sampled, *(one for one in found if (one.problem, one.attribute) not in known)]
 
     async def find(
         self, local: LocalTopic, plan: ScanPlan, span: TimeRange, columns: Collection[str] | None
     ) -> list[MistypedValues]:
-        """Return the attributes behind `columns` that may have mistyped values. Raises: the errors of a query."""
+        """Return the faults that the attributes behind `columns` may have. Raises: the errors of a query."""
         if plan.schema is None or (counter := await self._count(local, plan, span, columns)) is None:
             return []
         is_idle = (task := self._background.get(local)) is None or task.done()
@@ -89,21 +89,21 @@ class MistypedMonitor:
                 example: Example | None = None
                 # Retention may have removed the records, which does not change the count.
                 with suppress(*READ_ERRORS):
-                    example = await self._run(local, partial(counter.explain, local.topic.name, plan.schema, name))
+                    example = await self._run(local, partial(counter.explain, local.topic.name, name))
                 found.append(MistypedValues(name, tally.count, tally.is_complete, example))
         return found
 
     async def _count(
         self, local: LocalTopic, plan: ScanPlan, span: TimeRange, columns: Collection[str] | None
     ) -> MistypedCounter | None:
-        if plan.schema is None or not (suspects := select_suspects(plan.sources)):
+        if (schema := plan.schema) is None or not (suspects := select_suspects(plan.sources)):
             return None
-        if (used := plan.schema.only(list_sources(plan.schema, columns))) is None:
+        if not (used := list_sources(schema, columns)):
             return None
         registered = self._snapshots.topics.schemas.registered
 
         def count(sources: Sequence[Source]) -> MistypedCounter:
-            return MistypedCounter(local.topic.topic_id, used, span, registered, self._cache).count(sources)
+            return MistypedCounter(local.topic.topic_id, schema, used, span, registered, self._cache).count(sources)
 
         return await self._run(local, partial(count, suspects))
 

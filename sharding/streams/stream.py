@@ -184,7 +184,14 @@ class TopicStream:
             found = await self.take_readable(pin, span, consistency, after, finality)
             meta = partial(self.make_metadata, found, span)
             find_warnings = partial(self.find_warnings, found, span)
-            return StreamSnapshot(found.view.reading, meta, self.report_damage, find_warnings, pin.share().release)
+            return StreamSnapshot(
+                found.view.reading,
+                meta,
+                self.report_damage,
+                find_warnings,
+                pin.share().release,
+                found.view.deleted_ends,
+            )
 
     def report_damage(self, error: Exception) -> Exception | None:
         return self._snapshots.report_damage(self._local, error)

@@ -9,7 +9,7 @@ writer schema has arrived, or an attribute has its first fault of a kind. Other 
 pause, and it runs in the background while queries use the previous one. That does not hold if the topic is so small
 that inspecting it costs little, or if it has not been queried for so long that the previous one would mislead.
 
-A query's warnings about mistyped values come from its time range instead (`mistyped_monitor`).
+A query's warnings about dropped values come from its time range instead (`mistyped_monitor`).
 """
 
 import asyncio

@@ -5,20 +5,26 @@
 attribute uses is not read.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
 
 from ..model.blocks import BoolArray, Column
 from ..model.byte_spans import Spans
 from ..model.field_paths import RecordPart
-from ..model.fields import Field
+from ..model.fields import TIMESTAMPS, Field, TimeUnit
 from ..model.schema import Schema
+from .faults import DROP_CODES, VALUE_FAULTS, Fault, find_other_units
 from .json_fields import FieldColumns
 from .line_protocol import convert_points
 from .logical_reader import LogicalReader
 from .outlines import Writer
 from .part_readers import DocumentReader, HeaderReader, PartReader, WholeKeyReader
+from .python_line_protocol import ValueStatus
 from .record_parts import ConvertedRecords, EncodedRecords, HeaderlessRecords, RecordParts
 from .registry_framing import MISSING_SCHEMAS_MAX
 from .schema_cache import NO_SCHEMAS, MissingCheck, SchemaCache, SchemaId
@@ -31,13 +37,13 @@ class DecodedAttributes(NamedTuple):
     """A column per attribute, and masks for the columns that have mistyped cells.
 
     `not_json_count` is the number of values that are not JSON objects, Avro records, Protobuf messages or points. It is
-    0 if no attribute reads the value. `multiline_rows` are the points of line protocol that further lines follow.
+    0 if no attribute reads the value. `faults` has the masks of all faults by their keys (`store.decoding.faults`).
     """
 
     columns: dict[str, Column]
     is_mistyped: dict[str, BoolArray]
     not_json_count: int
-    multiline_rows: Sequence[int] = ()
+    faults: dict[str, BoolArray]
 
 
 class AttributeDecoder:
@@ -48,7 +54,8 @@ class AttributeDecoder:
 
     `missing_schemas` collects the ids of registry schemas that values or keys needed but that were unavailable, and
     `writers` the schemas with which they were decoded, in the order in which they appeared. `check_missing` gets the
-    missing ids of each call, and may raise an error instead of accepting their nulls.
+    missing ids of each call, and may raise an error instead of accepting their nulls. Timestamps in a wrong unit are
+    among the faults only with `checks_units`.
     """
 
     __slots__ = (
@@ -59,12 +66,18 @@ class AttributeDecoder:
         "_reads_lines",
         "_registered",
         "_schema",
+        "_times",
         "missing_schemas",
         "writers",
     )
 
     def __init__(
-        self, schema: Schema, registered: SchemaCache = NO_SCHEMAS, check_missing: MissingCheck | None = None
+        self,
+        schema: Schema,
+        registered: SchemaCache = NO_SCHEMAS,
+        check_missing: MissingCheck | None = None,
+        *,
+        checks_units: bool = False,
     ) -> None:
         self._check_missing = check_missing
         self._schema = schema
@@ -81,6 +94,8 @@ class AttributeDecoder:
             (part, tuple(fields), _make_reader([*fields.values()], registered, self.writers))
             for (part, _), fields in groups.items()
         ]
+        times = (name for name, kind in stored.attributes.items() if kind in TIMESTAMPS and name in schema.attributes)
+        self._times = {name: stored.field(name) for name in times} if checks_units else {}
         self._is_in_order = len(groups) == 1 and not schema.computed
         self._reads_lines = schema.reads_lines and any(part is RecordPart.VALUE for part, _ in groups)
 
@@ -114,10 +129,13 @@ class AttributeDecoder:
         is_mistyped: dict[str, BoolArray] = {}
         missing: set[SchemaId] = set()
         not_json_count = 0
-        multiline_rows: Sequence[int] = ()
+        faults: dict[str, BoolArray] = {}
+        statuses = None
         if self._reads_lines:
-            points = convert_points(records.read_values())
-            records, multiline_rows = ConvertedRecords(records, points.values), points.list_multiline_rows()
+            values, statuses, _ = convert_points(records.read_values())
+            records = ConvertedRecords(records, values)
+            if (mask := statuses == ValueStatus.FURTHER_LINES).any():
+                faults[Fault.MULTILINE.value] = mask
         for part, names, reader in self._readers:
             needs_headers = self._schema.reads_header_ids or part is RecordPart.HEADERS
             found = self._read(
@@ -126,13 +144,21 @@ class AttributeDecoder:
             for name, column, mask in zip(names, found.columns, found.is_mistyped, strict=True):
                 columns[name] = column
                 if mask is not None and name in self._schema.attributes:
-                    is_mistyped[name] = mask
+                    is_mistyped[name] = faults[name] = mask
+            for number, name in enumerate(names) if found.drops else ():
+                if (codes := found.drops.get(number)) is not None and name in self._schema.attributes:
+                    faults.update(_iter_drops(name, part, codes, statuses))
             if part is RecordPart.VALUE:
                 not_json_count = found.not_json_count
         if missing:
             self._report_missing(set(islice(missing, MISSING_SCHEMAS_MAX)))
+        for name, field in self._times.items():
+            if (mask := find_other_units(field, columns[name])) is not None and (
+                mask := mask & self._depends_on_unit(name, columns[name], records, is_brief=is_brief)
+            ).any():
+                faults[Fault.WRONG_UNIT + name] = mask
         columns = columns if self._is_in_order else self._complete(columns)
-        return DecodedAttributes(columns, is_mistyped, not_json_count, multiline_rows)
+        return DecodedAttributes(columns, is_mistyped, not_json_count, faults)
 
     def release_dictionaries(self) -> None:
         """Replace large string dictionaries, so that each is freed with the last column that uses it."""
@@ -150,6 +176,14 @@ class AttributeDecoder:
         missing |= lacking
         return found
 
+    def _depends_on_unit(self, name: str, column: Column, records: RecordParts, *, is_brief: bool) -> BoolArray:
+        """Return a mask of the bare numbers. Text and logical types state their time, however unlikely it is."""
+        field = self._times[name]
+        other = replace(field, unit=TimeUnit.us if field.cell_unit is TimeUnit.ms else TimeUnit.ms)
+        cells = _make_reader([other], self._registered, {}).read(records, set(), is_brief=is_brief).columns[0].values
+        times_ms = column.values.view(np.int64) // field.column_type.cells_per_ms
+        return cells.view(np.int64) // other.column_type.cells_per_ms != times_ms
+
     def _complete(self, columns: dict[str, Column]) -> dict[str, Column]:
         """Add the computed attributes, and return the declared columns in their order."""
         for name, one in self._schema.computed.items():
@@ -163,6 +197,19 @@ class AttributeDecoder:
             self.missing_schemas |= missing
         if self._check_missing is not None:
             self._check_missing(missing)
+
+
+def _iter_drops(
+    name: str, part: RecordPart, codes: NDArray[np.uint8], statuses: NDArray[np.uint8] | None
+) -> Iterator[tuple[str, BoolArray]]:
+    """Yield the faults of a column by their keys. An unreadable key is a parent of another type."""
+    if part is RecordPart.KEY:
+        codes[codes == DROP_CODES[Fault.UNREADABLE]] = DROP_CODES[Fault.PARENT]
+    elif statuses is not None:
+        codes[statuses != ValueStatus.NO_POINT] = 0  # In a point, `a` is not the parent of `a.b`.
+    for fault, code in DROP_CODES.items():
+        if (mask := codes == code).any():
+            yield fault.value if fault in VALUE_FAULTS else fault + name, mask
 
 
 def _make_reader(fields: Sequence[Field], registered: SchemaCache, writers: dict[Writer, None]) -> PartReader:

@@ -18,11 +18,14 @@ and not JSON null. Every other null is *missing*.
 A value must be an object with at most 512 levels. It may also be a list if some path starts with an index, and any JSON
 value if some path has no steps. Otherwise all its fields are missing, and it is counted as not JSON.
 
+A missing field gets one of `faults.DROP_CODES` if the value is unreadable, if the field is on the other side of
+Connect's envelope, or if its path meets a parent of another type that is neither null nor empty.
+
 `store/native/json_fields.c` implements all of this, and `store.decoding.python_json_fields` is its Python twin.
 """
 
 from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -33,6 +36,8 @@ from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.byte_spans import Spans
 from ..model.dictionaries import DICTIONARY_SIZE_MAX, StringTable, make_table
 from ..model.fields import AttributeType, Field
+from .connect_types import ENVELOPE_PAYLOAD, ENVELOPE_SCHEMA
+from .faults import toggle_envelope
 from .path_tree import PathNode, Steps, build_path_tree
 from .python_json_fields import CELL_DTYPES, PythonFieldFinder, build_column, timestamp_scale
 
@@ -49,6 +54,8 @@ class FieldColumns(NamedTuple):
     columns: list[Column]
     is_mistyped: list[BoolArray | None]
     not_json_count: int
+    drops: Mapping[int, NDArray[np.uint8]] = {}
+    """The drop code of each cell, by the number of each field that has any."""
 
 
 class JsonFieldReader:
@@ -83,8 +90,11 @@ class JsonFieldReader:
             self._plan = compiled.plan_fields(*_describe_fields(self._fields))
         cells = np.empty((len(self._fields), len(values.starts)), np.int64)
         masks, not_json_count = compiled.extract(self._plan, *values, dictionaries, cells, binary)
-        found = FieldColumns([], [], not_json_count)
-        for number, (nulls, mistyped) in enumerate(masks):
+        drops: dict[int, NDArray[np.uint8]] = {}
+        found = FieldColumns([], [], not_json_count, drops)
+        for number, (nulls, mistyped, codes) in enumerate(masks):
+            if codes is not None:
+                drops[number] = np.frombuffer(codes, np.uint8)
             is_null = None if nulls is None else np.frombuffer(nulls, np.bool_)
             strings = dictionaries[number]
             found.columns.append(Column(_convert_cells(cells[number], self._fields[number].kind), is_null, strings))
@@ -99,7 +109,7 @@ class JsonFieldReader:
             self._plan = compiled.plan_fields(*_describe_fields(self._fields))
         cells, starts, ends = array("q", bytes(8 * len(self._fields))), array("q", (0,)), array("q", (len(value),))
         masks, _ = compiled.extract(self._plan, value, starts, ends, self._dictionaries, cells)
-        for number, (nulls, _) in enumerate(masks):
+        for number, (nulls, _, _) in enumerate(masks):
             if nulls is not None:
                 cells[number] = null
         return cells
@@ -127,8 +137,8 @@ class JsonFieldReader:
     def _read_in_python(self, values: Spans, dictionaries: Sequence[StringTable | None]) -> FieldColumns:
         if self._finder is None:
             self._finder = PythonFieldFinder(self._fields)
-        members, not_json_count = self._finder.find(values.to_list())
-        found = FieldColumns([], [], not_json_count)
+        members, not_json_count, drops = self._finder.find(values.to_list())
+        found = FieldColumns([], [], not_json_count, drops)
         for field, field_members, dictionary in zip(self._fields, members, dictionaries, strict=True):
             column, is_mistyped = build_column(field, field_members, dictionary)
             found.columns.append(column)
@@ -138,12 +148,13 @@ class JsonFieldReader:
 
 def _describe_fields(
     fields: Sequence[Field],
-) -> tuple[tuple[PathNode, ...], tuple[tuple[str, bool, int, int, int, int], ...]]:
+) -> tuple[tuple[PathNode, ...], tuple[tuple[str | int, ...], ...]]:
     """Return the arguments of the C extension's `plan_fields`."""
     flat_paths: list[Steps] = [
         field.path.steps if (name := field.path.flat_name) is None else (name,) for field in fields
     ]
-    nodes, numbers = build_path_tree([*(field.path.steps for field in fields), *flat_paths])
+    toggled = [() if (path := toggle_envelope(field.path)) is None else path.steps for field in fields]
+    nodes, numbers = build_path_tree([*(one.path.steps for one in fields), *flat_paths, *toggled, (ENVELOPE_SCHEMA,)])
     return nodes, tuple(
         (
             field.kind,
@@ -152,8 +163,10 @@ def _describe_fields(
             numbers[flat_path],
             field.cell_unit.per_second,
             _NO_UNIT if field.unit is None else timestamp_scale(field),
+            numbers[other],
+            0 if field.path.steps[:1] == (ENVELOPE_PAYLOAD,) else numbers[ENVELOPE_SCHEMA,],
         )
-        for field, flat_path in zip(fields, flat_paths, strict=True)
+        for field, flat_path, other in zip(fields, flat_paths, toggled, strict=True)
     )
 
 

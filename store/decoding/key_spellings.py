@@ -6,6 +6,7 @@ list stands for a scalar, and for a key with only that one field, because every 
 """
 
 import json
+import re
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -17,12 +18,16 @@ from ..encoding.varints import encode_varint
 from ..errors import DamagedValueError, MissingSchemaError
 from ..model.field_paths import RecordPart
 from .documents import read_document
+from .lenient_json import REGISTRY_PREFIX_BYTES, is_json_payload
 from .registry_framing import SCHEMA_ID_HEADERS, find_frame
 from .schema_cache import NO_SCHEMAS, SchemaCache, SchemaKind
 
 KEY_HEADER: Final = SCHEMA_ID_HEADERS[RecordPart.KEY]
 GUESSES_MAX: Final = 2_000
 _JSON_STARTS: Final = (b"{", b"[", b'"', b"\xef\xbb\xbf")
+_PLAIN_FORM: Final = rb'(?!\s*(?:[{\["]|\xef\xbb\xbf)|\0(?!\0{4}).{5}).*'
+_JSON_SCALAR: Final = re.compile(rb'(?P<name>"(?:[^"\\]|\\.)*+"\s*:)|(?P<text>"(?:[^"\\]|\\.)*+")|-?\d+')
+_FORM_BYTES_MAX: Final = 4_096
 
 FieldSteps = tuple[str | int, ...]
 Fields = dict[FieldSteps, str]
@@ -88,6 +93,21 @@ def list_key_texts(content: object) -> list[bytes]:
     fields = list_fields(content)
     texts = [json.dumps(sorted(fields.items(), key=repr))] if fields and () not in fields else []
     return [one.encode(errors="replace") for one in (*texts, *(fields.values() if len(fields) == 1 else ()))]
+
+
+def compile_form(key: bytes) -> re.Pattern[bytes]:
+    """Return a pattern for keys that are written like this one. No two of its matches have the same content."""
+    if len(key) > _FORM_BYTES_MAX or re.fullmatch(_PLAIN_FORM, key, re.DOTALL):
+        return re.compile(_PLAIN_FORM, re.DOTALL)
+    end = 0 if key[0] else REGISTRY_PREFIX_BYTES
+    parts = [re.escape(key[:end])]
+    if end and not is_json_payload(key[end:]):
+        return re.compile(parts[0] + b".*", re.DOTALL)
+    for found in _JSON_SCALAR.finditer(key, max(end, key.find(b'"payload":'))):
+        if not found["name"]:
+            parts += re.escape(key[end : found.start()]), rb'"[^"\\]*+"' if found["text"] else rb"(?<!\.)-?\d++"
+            end = found.end()
+    return re.compile(b"".join(parts) + re.escape(key[end:]))
 
 
 class WantedKey:

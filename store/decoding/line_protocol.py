@@ -82,9 +82,6 @@ class JsonPoints(NamedTuple):
     statuses: NDArray[np.uint8]
     members: MemberTable
 
-    def list_multiline_rows(self) -> list[int]:
-        return np.flatnonzero(self.statuses == ValueStatus.FURTHER_LINES).tolist()
-
 
 class BadLine(NamedTuple):
     """A line that is not a valid point. `line` counts from 1."""

@@ -50,7 +50,7 @@ class LogicalReader:
                 rows, converted = np.array([*contents], np.int64), converter.read([[*contents.values()]])
                 columns[at] = overlay_column(columns[at], rows, converted.columns[0])
                 masks[at] = overlay_mask(masks[at], rows, converted.is_mistyped[0], len(texts))
-        return FieldColumns(columns, masks, found.not_json_count)
+        return FieldColumns(columns, masks, found.not_json_count, found.drops)
 
     def release_dictionaries(self) -> None:
         for reader in (self._documents, *self._converters.values()):

@@ -217,8 +217,10 @@ class DocumentReader:
         if layers and len(layers[0][0]) == len(data.starts):
             return layers[0][1]
         starts, ends = data.starts.copy(), data.ends.copy()
-        for taken in (*(rows for rows, _ in layers), [*damaged]):
-            starts[taken] = ends[taken] = -1
+        for rows, _ in layers:
+            starts[rows] = ends[rows] = -1
+        # An empty value is unreadable, whereas a null one is a tombstone.
+        ends[[*damaged]] = starts[[*damaged]]
         found = self._json.read(Spans(data.data, starts, ends))
         for rows, layer in layers:
             masks = zip(found.is_mistyped, layer.is_mistyped, strict=True)
@@ -226,6 +228,7 @@ class DocumentReader:
                 [overlay_column(base, rows, top) for base, top in zip(found.columns, layer.columns, strict=True)],
                 [overlay_mask(base, rows, top, len(starts)) for base, top in masks],
                 found.not_json_count - len(rows),
+                found.drops,
             )
         return found
 

@@ -9,15 +9,19 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from math import isfinite
 from operator import attrgetter
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
 from ..model.blocks import BoolArray, Column
 from ..model.dictionaries import StringTable, add_strings
+from ..model.field_paths import FieldPath, descend
 from ..model.fields import AttributeType, Field, TimeUnit
 from ..model.timestamps import parse_timestamp
+from .connect_types import ENVELOPE_PAYLOAD, ENVELOPE_SCHEMA
+from .faults import DROP_CODES, Fault, toggle_envelope
 from .json_document import BLANKS, NumberText, try_parse_document
 from .lenient_json import is_too_deep, strip_prefix
 
@@ -49,6 +53,7 @@ _EXACT_TYPES: Final = {
 _NUMBER: Final = re.compile(r"([+-]?)(?=\.?\d)(\d*+)(?:\.(\d*+))?(?:[eE]([+-]?)(\d++))?", re.ASCII)
 # An exponent is cut to this many digits, which is still too large for any mantissa to offset.
 _EXPONENT_DIGITS_MAX: Final = 13
+_MAY_HAVE_ENVELOPE: Final = re.compile(rb'"schema"|\\u00[67]')
 _BOOLEANS: Final = {"true": True, "false": False}
 
 
@@ -69,29 +74,33 @@ class PythonFieldFinder:
         self._row = msgspec.defstruct("Row", definitions, rename=names if is_simple else None, gc=False)
         self._decoder = msgspec.json.Decoder(self._row) if is_simple else None
 
-    def find(self, values: Sequence[bytes | None]) -> tuple[list[list[object]], int]:
-        """Return each field's members, with None where it is missing, and the number of values that are not JSON."""
+    def find(self, values: Sequence[bytes | None]) -> tuple[list[list[object]], int, dict[int, NDArray[np.uint8]]]:
+        """Return each field's members or None, the number of values that are not JSON, and the drop codes."""
         rows: list[msgspec.Struct] = []
         null_row, not_json_count = self._row(), 0
-        for value in values:
-            row = None if value is None else self._try_find(value)
+        codes = np.zeros((len(self._fields), len(values)), np.uint8)
+        for at, value in enumerate(values):
+            row = None if value is None else self._try_find(strip_prefix(value), codes, at)
             rows.append(null_row if row is None else row)
             not_json_count += row is None
-        return [list(map(attrgetter(slot), rows)) for slot in null_row.__struct_fields__], not_json_count
+        drops = {number: one for number, one in enumerate(codes) if one.any()}
+        return [list(map(attrgetter(slot), rows)) for slot in null_row.__struct_fields__], not_json_count, drops
 
-    def _try_find(self, value: bytes) -> msgspec.Struct | None:
-        value = strip_prefix(value)
-        if is_too_deep(value):
-            return None
-        if self._decoder is not None and (value.isascii() or _is_utf8(value)):
+    def _try_find(self, value: bytes, codes: NDArray[np.uint8], at: int) -> msgspec.Struct | None:
+        is_deep = is_too_deep(value)
+        if self._decoder is not None and not is_deep and (value.isascii() or _is_utf8(value)):
             try:
-                return self._decoder.decode(value)
+                row = self._decoder.decode(value)
+                if None not in msgspec.structs.astuple(row) or not _MAY_HAVE_ENVELOPE.search(value):
+                    return row
             except (msgspec.DecodeError, RecursionError):
                 pass
-        if (document := try_parse_document(value)) is None:
+        document = None if is_deep else try_parse_document(value)
+        if document is None or not (type(document.root) in {dict, list} or self._reads_whole_document):
+            codes[:, at] = DROP_CODES[Fault.UNREADABLE]
             return None
-        root_type = type(document.root)
-        if not (root_type is dict or (root_type is list and self._reads_lists) or self._reads_whole_document):
+        codes[:, at] = [_find_drop(field.path, document.root) for field in self._fields]
+        if type(document.root) is list and not (self._reads_lists or self._reads_whole_document):
             return None
         return self._row(
             *[
@@ -99,6 +108,21 @@ class PythonFieldFinder:
                 for field in self._fields
             ]
         )
+
+
+def _find_drop(path: FieldPath, root: object) -> int:
+    """Return the drop code of a field in a valid document, or 0."""
+    depth, parent = descend(path.steps, root)
+    members = cast("Mapping[str | None, object]", root if isinstance(root, dict) else {})
+    if depth == len(path.steps) or parent in (None, "", [], {}) or path.flat_name in members:
+        return 0
+    if type(parent) is not (dict if isinstance(path.steps[depth], str) else list):
+        return DROP_CODES[Fault.PARENT]
+    may_differ = path.steps[0] == ENVELOPE_PAYLOAD or isinstance(members.get(ENVELOPE_SCHEMA, ""), dict | None)
+    if depth or not may_differ or (other := toggle_envelope(path)) is None:
+        return 0
+    depth, found = descend(other.steps, members)
+    return DROP_CODES[Fault.ENVELOPE] if depth == len(other.steps) and found is not None else 0
 
 
 def build_column(field: Field, members: list[object], strings: StringTable | None) -> tuple[Column, BoolArray | None]:

@@ -11,7 +11,7 @@ following inserts merge into the leaves, a few leaves at a time from its end, co
 binary search and bulk merges, never an insertion in the middle, and no single insert pays for an entire merge.
 
 Offsets increase from insert to insert, so on equal timestamps a late event follows those of the main sequence.
-The mistyped events of each attribute are also kept in an index of their own, without columns.
+The events with each fault (`store.decoding.faults`) are also kept in an index of their own, without columns.
 
 Snapshots share all arrays with the index, which never overwrites rows that a snapshot exposes. One event from the far
 future makes all later ones late, which is slow but correct; the produce path limits timestamps.
@@ -364,7 +364,7 @@ class TimeIndex:
             self._begin_merge()
 
     def mark_mistyped(self, timestamps: Int64Array, offsets: Int64Array, is_mistyped: Mapping[str, BoolArray]) -> None:
-        """Record which events of the last insert have a mistyped value, by attribute."""
+        """Record which events of the last insert have a fault, by its key."""
         for name, mask in is_mistyped.items():
             if name not in self._mistyped:
                 self._mistyped[name] = TimeIndex(self._partition)

@@ -1,53 +1,38 @@
 """Turns a sample of records into warnings about attributes that are null or in the wrong unit.
 
-- A value of the wrong type always gives a warning, and so does a record whose value cannot be decoded at all.
-- So does a record of line protocol with further lines, because only its first point is an event.
-- A missing value gives one if the record has the field under another spelling, or if over half of the values are
-  missing. Explicit nulls and tombstones are the producer's intent, so they count only if no record has a value.
-  The same holds for absent fields of line protocol, where each measurement has its own.
-- Timestamps give one if over 5% look like another unit. A few can be real, such as dates of birth in early 1970.
+- Every fault (`store.decoding.faults`) gives a warning. A query replaces these by the counts of its range.
+- Any other missing value gives one if the record has the field under another spelling, or if over half of the values
+  are missing. Tombstones never count. Explicit nulls are the producer's intent, so they count only if no record has a
+  value. The same holds for absent fields of line protocol, where each measurement has its own.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
-import msgspec
 import numpy as np
+from msgspec.structs import replace
 
-from ..decoding.decode_failures import NEEDS_LINE_FORMAT
-from ..decoding.documents import find_record_frame
-from ..decoding.lenient_json import strip_prefix, try_parse_object
+from ..decoding.faults import Fault, split_key
 from ..model.blocks import BoolArray
-from ..model.field_paths import FieldPath, RecordPart
-from ..model.fields import AttributeType, Field, TimeUnit
+from ..model.field_paths import RecordPart
 from ..model.schema import Schema
-from .causes import Cause, CauseKind, Unreadable, diagnose, explain_mistyped
+from .causes import CauseKind, diagnose
 from .documents import to_printable
-from .fix_commands import LINE_FORMAT_OPTIONS, fix_command, topics_command
+from .fault_reports import REPORTS, advise, choose_name, diagnose_fault, list_columns, name_subject, read_documents
+from .fix_commands import fix_command, topics_command
 from .samples import Sample
-from .time_units import find_other_units
 from .topic_warnings import Problem, TopicWarning, format_share
-from .value_counts import Faults, ValueCounts, count_faults, list_affected, list_decoded, list_value_columns
+from .value_counts import Faults, ValueCounts, count_faults, list_decoded, map_fault_keys
 
 MISSING_SHARE_MAX: Final = 0.5
 # A field that fewer records than this all lack may still be optional.
 CONCLUSIVE_RECORDS_MIN: Final = 10
-WRONG_UNIT_SHARE_MAX: Final = 0.05
 # The unit is changed only if at least this share of the timestamps needs that.
 UNIT_CHANGE_SHARE_MIN: Final = 0.9
 # The records that are diagnosed for one warning, and for all warnings together.
 EXAMPLES_MAX: Final = 20
 ALL_EXAMPLES_MAX: Final = 400
-
-_STATES: Final[dict[Problem, str]] = {
-    "mistyped": "is null because of its type",
-    "missing": "is missing",
-    "sparse": "is missing",
-    "wrong_unit": "seems to have the wrong unit",
-    "unreadable": "is unreadable",
-    "multiline": "has more than one line",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,182 +65,83 @@ def measure_sample(sample: Sample) -> Inspection:
     return Inspection((), counts, (), sample.size_bytes)
 
 
-def advise_on_mistyped(schema: Schema, name: str) -> str:
-    """Return the advice on mistyped values that no command fixes. Another attribute may read them as text."""
-    fields = {one: schema.field(one) for one in list_decoded(schema) if one != name}
-    for other, field in fields.items():
-        if field.path == schema.field(name).path and field.kind is AttributeType.STRING and field.is_lenient:
-            return f"To read such values as text, use the attribute {other!r}."
-    return "No declaration reads all of the values, so correct the producer."
-
-
-def find_range_cause(field: Field, sample: Sample, row: int) -> Cause | None:
-    """Explain a mistyped value if it is a valid time that nanoseconds cannot express."""
-    if field.unit is not TimeUnit.ns:
-        return None
-    wider = replace(field, unit=TimeUnit.us)
-    schema = Schema({"time": wider.column_type}, (), fields={"time": wider}, reads_lines=sample.reads_lines)
-    is_null = sample.decode(schema).columns["time"].is_null
-    text = "the time is outside the years 1678 to 2261, which nanoseconds cover"
-    return Cause(CauseKind.WRONG_TYPE, text, wider) if is_null is None or not is_null[row] else None
-
-
 class _Inspector:
     def __init__(self, topic: str, schema: Schema, sample: Sample) -> None:
         self._topic = topic
         self._schema = schema
         self._sample = sample
         self._decoded = sample.decode(schema)
-        columns, is_mistyped, _, multiline_rows = self._decoded
-        self.faults: Final = count_faults(schema, columns, is_mistyped, len(multiline_rows))
+        self.faults: Final = count_faults(schema, self._decoded.columns, self._decoded.faults)
         self._taken = {schema.field(name).path for name in list_decoded(schema)}
         self._example_count = max(2, min(EXAMPLES_MAX, ALL_EXAMPLES_MAX // max(1, len(self.faults))))
 
     def find_warnings(self) -> Iterator[TopicWarning]:
-        if (unreadable := self._check_readable()) is not None:
-            yield unreadable
-        if rows := self._decoded.multiline_rows:
-            cause = Cause(CauseKind.UNREADABLE, "further lines follow the first point")
-            advice = "Only the first point of a record is an event, so make the producer send one point per record."
-            names = list_value_columns(self._schema)
-            yield self._make_warning("multiline", None, names, len(rows), rows[-1], cause, advice)
-        for name, faults in self.faults.items():
-            checks = (self._check_types, self._check_units, self._check_presence)
-            yield from (warning for check in checks if (warning := check(name, faults)) is not None)
+        keys = map_fault_keys(self._schema, list_decoded(self._schema))
+        found = [self._report_fault(key) for key in keys if key in self._decoded.faults]
+        yield from sorted(found, key=lambda one: one.attribute is not None)
+        yield from filter(None, map(self._check_presence, self.faults))
 
-    def _check_readable(self) -> TopicWarning | None:
-        """Report values that cannot be decoded once, rather than for each attribute."""
-        names = list_value_columns(self._schema)
-        if not names or not self._decoded.not_json_count:
-            return None
-        has_value = self._sample.has_value
-        count = self._decoded.not_json_count - int(np.count_nonzero(~has_value))
-        is_empty = np.logical_and.reduce([has_value, *map(self._find_nulls, names)])
-        for row in _spread(is_empty, ALL_EXAMPLES_MAX) if count > 0 else ():
-            if isinstance(
-                document := self._find_ignored_id(row, RecordPart.VALUE) or self._sample.read(row), Unreadable
-            ):
-                cause = Cause(CauseKind.UNREADABLE, document.reason)
-                advice = "All attributes of such a value are null."
-                return self._make_warning("unreadable", None, names, count, row, cause, advice)
-        return None
+    def _report_fault(self, key: str) -> TopicWarning:
+        (fault, name), mask = split_key(key), self._decoded.faults[key]
+        count, set_count = int(np.count_nonzero(mask)), len(self._sample) - sum(self.faults.get(name, Faults())[:2])
+        has_values = count < UNIT_CHANGE_SHARE_MIN * set_count if fault is Fault.WRONG_UNIT else set_count > 0
+        rows = _spread(mask, self._example_count)
+        row, cause, command = diagnose_fault(self._topic, self._schema, key, self._sample, rows, has_values=has_values)
+        return self._make_warning(REPORTS[fault], name, count, row, cause, advise(self._schema, key, command), command)
 
-    def _find_ignored_id(self, row: int, part: RecordPart) -> Unreadable | None:
-        """Explain a value or key that is not JSON and has its schema id in a header, if the topic ignores those."""
-        record = self._sample.records[row].record
-        data = record.key if part is RecordPart.KEY else record.value
-        if self._schema.reads_header_ids or part is RecordPart.HEADERS or data is None:
+    def _check_presence(self, name: str) -> TopicWarning | None:
+        field, is_missing = self._schema.field(name), self._decoded.columns[name].is_null
+        if is_missing is None:
             return None
-        frame = find_record_frame(data, record.headers, part)
-        if frame is None or frame.header_rest is None or try_parse_object(strip_prefix(data)) is not None:
+        is_missing = is_missing & self._sample.has_value
+        whole = [Fault.UNREADABLE] if field.path.part is RecordPart.VALUE else []
+        for key in self._decoded.faults.keys() & {name, Fault.PARENT + name, Fault.ENVELOPE + name, *whole}:
+            is_missing &= ~self._decoded.faults[key]
+        if not (count := int(np.count_nonzero(is_missing))):
             return None
-        command = topics_command("alter", self._topic, ["--config", "schema.ids.headers=true"])
-        return Unreadable(f"written with a schema id in a header, which this topic ignores until you run `{command}`")
-
-    def _check_types(self, name: str, faults: Faults) -> TopicWarning | None:
-        if not faults.mistyped:
-            return None
-        row, cause = self._diagnose(name, self._decoded.is_mistyped[name], has_values=self._count_set(faults) > 0)
-        field = self._schema.field(name)
-        cause = find_range_cause(field, self._sample, row) or explain_mistyped(field, cause)
-        return self._make_warning(
-            "mistyped", name, [name], faults.mistyped, row, cause, advise_on_mistyped(self._schema, name)
-        )
-
-    def _check_units(self, name: str, faults: Faults) -> TopicWarning | None:
-        if not faults.wrong_unit or (share := faults.wrong_unit / self._count_set(faults)) <= WRONG_UNIT_SHARE_MAX:
-            return None
-        is_wrong = find_other_units(self._schema.field(name), self._decoded.columns[name])
-        assert is_wrong is not None, "The faults were counted with this mask."
-        row, cause = self._diagnose(name, is_wrong, has_values=share < UNIT_CHANGE_SHARE_MIN)
-        if cause.kind is not CauseKind.WRONG_UNIT:  # Text states its time exactly, however unlikely it is.
-            return None
-        advice = "The records use different units, so correct the producer."
-        return self._make_warning("wrong_unit", name, [name], faults.wrong_unit, row, cause, advice)
-
-    def _check_presence(self, name: str, faults: Faults) -> TopicWarning | None:
-        if not faults.missing:
-            return None
-        is_missing = self._find_nulls(name)
-        if faults.mistyped:
-            is_missing = is_missing & ~self._decoded.is_mistyped[name]
-        has_values = faults.missing < len(self._sample)
-        row, cause = self._diagnose(name, is_missing, has_values=has_values)
+        has_values, rows = self.faults[name].missing < len(self._sample), _spread(is_missing, self._example_count)
+        documents = read_documents(self._topic, self._schema, field.path, self._sample, rows)
+        index, cause = diagnose(field, documents, has_values=has_values, taken=self._taken)
         problem: Problem = "missing"
-        advice = f"To see the fields that the records have, run: {topics_command('propose', self._topic)}"
-        if cause.kind is CauseKind.UNREADABLE and self._schema.field(name).path.part is RecordPart.VALUE:
-            return None
+        advice, command = (
+            f"To see the fields that the records have, run: {topics_command('propose', self._topic)}",
+            None,
+        )
         if cause.fix is None:
             is_intended = has_values and (cause.kind is CauseKind.NULL or self._schema.reads_lines)
-            if is_intended or faults.missing <= MISSING_SHARE_MAX * len(self._sample):
+            if is_intended or count <= MISSING_SHARE_MAX * len(self._sample):
                 return None
             if has_values:
                 problem, advice = "sparse", "If the field is optional, nothing is wrong."
             elif len(self._sample) < CONCLUSIVE_RECORDS_MIN:
                 problem = "sparse"
-        warning = self._make_warning(problem, name, [name], faults.missing, row, cause, advice)
-        # Null is the right value of a field that the records do not have under any name.
-        return msgspec.structs.replace(warning, affects_result=cause.kind not in {CauseKind.ABSENT, CauseKind.NULL})
-
-    def _diagnose(self, name: str, is_faulty: BoolArray, *, has_values: bool) -> tuple[int, Cause]:
-        field, rows = self._schema.field(name), _spread(is_faulty, self._example_count)
-        documents = [
-            self._find_ignored_id(row, field.path.part) or self._sample.read_for(row, field.path) for row in rows
-        ]
-        index, cause = diagnose(field, documents, has_values=has_values, taken=self._taken)
-        return rows[index], cause
+        else:
+            # A new path would lose the records that have the old one.
+            key = choose_name(self._schema, cause.fix.path) if has_values else self._schema.key_of(name)
+            if command := fix_command(self._topic, self._schema, key, cause.fix):
+                advice = f"To {'read it as a second attribute' if has_values else 'fix this'}, run: {command}"
+        warning = self._make_warning((problem, "is missing"), name, count, rows[index], cause.text, advice, command)
+        # Null is the right value of a field that a record does not have in any form.
+        return replace(warning, affects_result=cause.fix is not None or cause.kind is CauseKind.UNREADABLE)
 
     def _make_warning(  # noqa: PLR0913, PLR0917 - the parts of a warning
-        self, problem: Problem, name: str | None, names: Sequence[str], count: int, row: int, cause: Cause, advice: str
+        self, report: tuple[Problem, str], name: str, count: int, row: int, cause: str, advice: str, command: str | None
     ) -> TopicWarning:
-        """Build a warning about the columns `names`. `advice` is given if no command fixes the problem."""
-        partition, record = self._sample.records[row]
-        command = None
-        if name is not None:
-            command, advice = self._find_fix(problem, name, cause) or (None, advice)
-        elif cause.text == NEEDS_LINE_FORMAT:
-            command = topics_command("alter", self._topic, LINE_FORMAT_OPTIONS)
-            advice = f"To fix this, run: {command}"
-        subject = ("The value " if name is None else f"Attribute {name!r} ") + _STATES[problem]
-        text = to_printable(cause.text)
+        (problem, state), (partition, record), text = report, self._sample.records[row], to_printable(cause)
         return TopicWarning(
             topic=self._topic,
             problem=problem,
-            attribute=name,
-            columns=list_affected(self._schema, names),
+            attribute=name or None,
+            columns=list_columns(self._schema, name),
             count=count,
             total=len(self._sample),
             partition=partition,
             offset=record.offset,
             cause=text,
             command=command,
-            message=f"{subject} in {format_share(count, len(self._sample))} of topic {self._topic}. At offset"
-            f" {record.offset} of partition {partition}: {text}. {advice}",
+            message=f"{name_subject(name)} {state} in {format_share(count, len(self._sample))} of topic {self._topic}."
+            f" At offset {record.offset} of partition {partition}: {text}. {advice}",
         )
-
-    def _find_fix(self, problem: Problem, name: str, cause: Cause) -> tuple[str, str] | None:
-        """Return the command that fixes a problem, and the sentence that presents it."""
-        if cause.fix is None:
-            return None
-        key, purpose = self._schema.key_of(name), "To fix this"
-        if problem == "missing" and self.faults[name].missing < len(self._sample):
-            # A new path would lose the records that have the old one.
-            key, purpose = self._choose_name(cause.fix.path), "To read it as a second attribute"
-        command = fix_command(self._topic, self._schema, key, cause.fix)
-        return None if command is None else (command, f"{purpose}, run: {command}")
-
-    def _choose_name(self, path: FieldPath) -> str:
-        name = path.text
-        while name in self._schema.members:
-            name += "_2"
-        return name
-
-    def _find_nulls(self, name: str) -> BoolArray:
-        is_null = self._decoded.columns[name].is_null
-        return np.zeros(len(self._sample), np.bool_) if is_null is None else is_null
-
-    def _count_set(self, faults: Faults) -> int:
-        return len(self._sample) - faults.missing - faults.mistyped
 
 
 def _spread(mask: BoolArray, count: int) -> list[int]:

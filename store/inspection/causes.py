@@ -15,7 +15,7 @@ from typing import Final
 from ..decoding.connect_types import find_envelope_type, parse_decimal
 from ..decoding.stated_types import NUMBERS
 from ..errors import InvalidSchemaError
-from ..model.field_paths import FieldPath, RecordPart, Step
+from ..model.field_paths import FieldPath, RecordPart, Step, descend
 from ..model.fields import AttributeType, Field
 from ..model.name_suggestions import find_closest_name
 from ..model.timestamps import parse_timestamp_ms
@@ -111,29 +111,18 @@ def _explain(field: Field, document: object, taken: Container[FieldPath], *, has
         return Cause(CauseKind.NULL, f"the record has no {part}")
     if (value := field.path.find(document)) is not None:
         return _explain_decimal(field, value, document) or _explain_value(field, value, has_values=has_values)
-    depth, reached = _descend(field.path.steps, document)
+    depth, reached = descend(field.path.steps, document)
     parent = FieldPath(field.path.steps[:depth], field.path.part)
     if reached is None:
         return Cause(CauseKind.NULL, f"{parent.text} is null")
     if (moved := _find_moved(field, document, taken, has_values=has_values)) is not None:
         return moved
-    if depth and as_object(reached) is None and as_list(reached) is None:
-        return Cause(CauseKind.ABSENT, f"{parent.text} is {_describe(reached)}, which a path cannot enter")
+    if (as_object if isinstance(field.path.steps[depth], str) else as_list)(reached) is None:
+        subject = parent.text if depth else f"the {part}"
+        return Cause(CauseKind.ABSENT, f"{subject} is {_describe(reached)}, which the path cannot enter")
     if field.path.part is RecordPart.HEADERS:
         return Cause(CauseKind.ABSENT, f"the record has no header {field.path.steps[0]}")
     return Cause(CauseKind.ABSENT, f"the record has no field {field.path.text}")
-
-
-def _descend(steps: Sequence[Step], document: object) -> tuple[int, object]:
-    """Follow the steps as far as possible. Return their number and the value that they lead to."""
-    for depth, step in enumerate(steps):
-        if isinstance(step, str) and (members := as_object(document)) is not None and step in members:
-            document = members[step]
-        elif isinstance(step, int) and (items := as_list(document)) is not None and step < len(items):
-            document = items[step]
-        else:
-            return depth, document
-    return len(steps), document
 
 
 def _explain_decimal(field: Field, value: object, document: object) -> Cause | None:

@@ -1,20 +1,20 @@
-"""Warnings about the mistyped values in the time range that a query reads. They replace those of the sample."""
+"""Warnings about the faults in the time range that a query reads. They replace those of the sample."""
 
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
+from ..decoding.faults import Fault, split_key
 from ..model.schema import Schema
-from .attribute_warnings import advise_on_mistyped, find_range_cause
-from .causes import diagnose, explain_mistyped
+from .attribute_warnings import UNIT_CHANGE_SHARE_MIN
 from .documents import to_printable
-from .fix_commands import fix_command
+from .fault_reports import REPORTS, advise, diagnose_fault, find_fault_key, list_columns, name_subject
 from .samples import Sample
 from .topic_warnings import TopicWarning, format_percent
-from .value_counts import list_affected
+from .value_counts import list_affected, list_sources
 
 
 class Example(NamedTuple):
-    """A mistyped value, and the commands that would read it.
+    """A value with a fault, and the commands that would read it.
 
     `widening` keeps the attribute's other values. `replacement` may not, so it suits only an attribute without any.
     """
@@ -28,26 +28,21 @@ class Example(NamedTuple):
 
 
 class MistypedValues(NamedTuple):
-    """An attribute's mistyped values in some events. Unless `is_complete`, not all events were examined."""
+    """The events that have the fault with this key. Unless `is_complete`, not all events were examined."""
 
-    attribute: str
+    key: str
     found_count: int
     is_complete: bool
     example: Example | None
 
 
-def explain_examples(topic: str, schema: Schema, name: str, sample: Sample) -> Example:
-    """Diagnose a sample in which every value of an attribute is mistyped, and prefer its newest records."""
-    field, rows = schema.field(name), range(len(sample))[::-1]
-    documents = [sample.read_for(row, field.path) for row in rows]
-    index, cause = diagnose(field, documents, has_values=True)
-    cause = find_range_cause(field, sample, rows[index]) or explain_mistyped(field, cause)
-    widening, replacement = (
-        None if fix is None else fix_command(topic, schema, schema.key_of(name), fix)
-        for fix in (cause.fix, diagnose(field, documents)[1].fix)
-    )
-    partition, record = sample.records[rows[index]]
-    return Example(record.timestamp_ms, partition, record.offset, to_printable(cause.text), widening, replacement)
+def explain_examples(topic: str, schema: Schema, key: str, sample: Sample) -> Example:
+    """Diagnose a sample in which every record has a fault, and prefer its newest records."""
+    rows = range(len(sample))[::-1]
+    row, cause, widening = diagnose_fault(topic, schema, key, sample, rows, has_values=True)
+    replacement = diagnose_fault(topic, schema, key, sample, rows, has_values=False)[2]
+    partition, record = sample.records[row]
+    return Example(record.timestamp_ms, partition, record.offset, to_printable(cause), widening, replacement)
 
 
 def merge_warnings(
@@ -61,47 +56,54 @@ def merge_warnings(
 ) -> list[TopicWarning]:
     """Return a query's warnings, given those of the sample and what the parts of its `total` events have.
 
-    Like a sparse attribute, one that may well have no mistyped value concerns only queries that name it.
+    Like a sparse attribute, one that may well have no mistyped value concerns only queries that name it. For the
+    other faults, the sample stands in for an incomplete count, so that the valid runs of data format 8 give no warning.
     """
-    by_name: dict[str, list[MistypedValues]] = {name: [] for name in schema.attributes}
+    by_key: dict[str, list[MistypedValues]] = {}
     for one in found:
-        by_name[one.attribute].append(one)
-    commands = {one.command for one in sampled if one.problem == "mistyped"}
+        by_key.setdefault(one.key, []).append(one)
+    samples = {find_fault_key(one): one for one in sampled}
     counted: list[TopicWarning] = []
     unchecked: list[str] = []
-    for name, parts in by_name.items():
+    for key, parts in by_key.items():
         if any(one.found_count for one in parts):
-            counted.append(_make_warning(topic, schema, parts, total, commands))
-        elif parts and columns is not None:
-            unchecked.append(name)
-    if unchecked:
+            counted.append(_make_warning(topic, schema, parts, total, samples.get(key)))
+        elif key in schema.attributes:
+            unchecked.append(key)
+        elif key in samples:
+            counted.append(samples[key])
+    if unchecked and columns is not None:
         counted.append(_make_unchecked_warning(topic, schema, unchecked))
-    others = [one for one in sampled if one.problem != "mistyped"]
+    others = [one for one in sampled if find_fault_key(one) is None]
     return sorted([*counted, *others], key=lambda one: one.attribute is not None)
 
 
 def _make_warning(
-    topic: str, schema: Schema, parts: Sequence[MistypedValues], total: int, sampled_commands: Collection[str | None]
+    topic: str, schema: Schema, parts: Sequence[MistypedValues], total: int, sampled: TopicWarning | None
 ) -> TopicWarning:
-    name, count = parts[0].attribute, sum(one.found_count for one in parts)
+    (fault, name), count = split_key(key := parts[0].key), sum(one.found_count for one in parts)
+    problem, state = REPORTS[fault]
     total = max(total, count)
     share = f"{count:,} of {total:,} records ({format_percent(count, total)})" if total > 1 else "the only record"
     bound = "" if all(one.is_complete for one in parts) else "at least "
-    summary = f"Attribute {name!r} is null because of its type in {bound}{share} in the queried range of topic {topic}."
+    summary = f"{name_subject(name)} {state} in {bound}{share} in the queried range of topic {topic}."
     example = max((one.example for one in parts if one.example), key=lambda one: one[:3], default=None)
     if example is None:
         example = Example(0, -1, -1, "no example was read", None, None)
         detail, command = "To see an example from the object store, query a shorter time range.", None
     else:
-        command = example.replacement if example.replacement in sampled_commands else None
-        command = example.widening or command
-        advice = advise_on_mistyped(schema, name) if command is None else f"To fix this, run: {command}"
+        command = example.widening
+        # A replacement suits the newest records, but would lose older values that the range shows to be right.
+        if sampled and sampled.command == example.replacement and not (command and fault is Fault.MISTYPED):
+            is_throughout = count / total >= UNIT_CHANGE_SHARE_MIN * sampled.count / sampled.total
+            command = sampled.command if is_throughout or fault is Fault.MISTYPED else command
+        advice = advise(schema, key, command)
         detail = f"At offset {example.offset} of partition {example.partition}: {example.cause}. {advice}"
     return TopicWarning(
         topic=topic,
-        problem="mistyped",
-        attribute=name,
-        columns=list_affected(schema, [name]),
+        problem=problem,
+        attribute=name or None,
+        columns=list_columns(schema, name),
         count=count,
         total=total,
         partition=example.partition,
@@ -112,8 +114,16 @@ def _make_warning(
     )
 
 
-def _make_unchecked_warning(topic: str, schema: Schema, names: Sequence[str]) -> TopicWarning:
-    cause = "their types were not counted when they were stored"
+def warn_uncounted(topic: str, schema: Schema | None, columns: Collection[str] | None) -> list[TopicWarning]:
+    """Return the warning for a query of these columns whose count has failed."""
+    if schema is None or not (names := sorted(list_sources(schema, columns))):
+        return []
+    return [_make_unchecked_warning(topic, schema, names, "reading them failed, as the node's log explains")]
+
+
+def _make_unchecked_warning(
+    topic: str, schema: Schema, names: Sequence[str], cause: str = "their types were not counted when they were stored"
+) -> TopicWarning:
     return TopicWarning(
         topic=topic,
         problem="unchecked",

@@ -90,7 +90,7 @@ class Sample:
         return Sample(self.records, self._registered, self._explain_missing, reads_lines=True)
 
     def decode(self, schema: Schema) -> DecodedAttributes:
-        decoder = AttributeDecoder(schema, self._registered)
+        decoder = AttributeDecoder(schema, self._registered, checks_units=True)
         decoded = decoder.decode_parts(self._parts)
         self.missing_schemas.update(decoder.missing_schemas)
         return decoded

@@ -6,11 +6,12 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from ..decoding.connect_types import ENVELOPE_PAYLOAD
+from ..decoding.faults import Fault, toggle_envelope
 from ..model.blocks import BoolArray, Column
 from ..model.field_paths import RecordPart
 from ..model.fields import TIMESTAMPS
 from ..model.schema import Schema
-from .time_units import find_other_units
 
 
 class Faults(NamedTuple):
@@ -75,21 +76,47 @@ def list_affected(schema: Schema, names: Sequence[str]) -> list[str]:
     return [*names, *(column for column, one in schema.computed.items() if not keys.isdisjoint(one.parts))]
 
 
-def count_faults(
-    schema: Schema, columns: Mapping[str, Column], is_mistyped: Mapping[str, BoolArray], multiline_count: int = 0
-) -> dict[str, Faults]:
+def map_fault_keys(schema: Schema, names: Collection[str]) -> dict[str, str]:
+    """Return the keys of the faults that concern a query of these decoded columns, each with a column to decode."""
+    keys: dict[str, str] = {}
+    fields = {name: schema.field(name) for name in schema.attributes if name in names}
+    paths = {one.path for one in fields.values()}
+    for name, field in fields.items():
+        keys[name] = keys[Fault.PARENT + name] = name
+        if field.path.part is RecordPart.VALUE:
+            keys.setdefault(Fault.UNREADABLE.value, name)
+            if schema.reads_lines:
+                keys.setdefault(Fault.MULTILINE.value, name)
+        if field.column_type in TIMESTAMPS:
+            keys[Fault.WRONG_UNIT + name] = name
+        if toggle_envelope(field.path) not in paths:
+            keys[Fault.ENVELOPE + name] = name
+    inside = [name for name, one in fields.items() if one.path.steps[:1] == (ENVELOPE_PAYLOAD,)]
+    for name in inside if inside and _has_own_payload(schema) else ():
+        keys.pop(Fault.ENVELOPE + name, None)
+    return keys
+
+
+def _has_own_payload(schema: Schema) -> bool:
+    """Return whether other attributes lie beside `payload`, so that it is not the payload of Connect's envelope."""
+    paths = {schema.field(name).path for name in list_value_columns(schema)}
+    others = (toggle_envelope(one) for one in paths if one.steps[0] != ENVELOPE_PAYLOAD)
+    return not paths.issuperset(filter(None, others))
+
+
+def count_faults(schema: Schema, columns: Mapping[str, Column], masks: Mapping[str, BoolArray]) -> dict[str, Faults]:
     """Count the faults in decoded columns. Computed columns and those without faults are left out."""
     found: dict[str, Faults] = {}
     for name, column in columns.items():
-        is_timestamp = schema.attributes[name] in TIMESTAMPS
-        if (column.is_null is None and not is_timestamp) or name in schema.computed:
+        if (column.is_null is None and not masks) or name in schema.computed:
             continue
-        mistyped = _count(is_mistyped.get(name))
-        wrong_unit = _count(find_other_units(schema.field(name), column)) if is_timestamp else 0
+        mistyped, wrong_unit = (
+            (_count(masks.get(name)), _count(masks.get(Fault.WRONG_UNIT + name))) if masks else (0, 0)
+        )
         if any(faults := Faults(_count(column.is_null) - mistyped, mistyped, wrong_unit)):
             found[name] = faults
-    for name in list_value_columns(schema) if multiline_count else ():
-        found[name] = found.get(name, NO_FAULTS)._replace(multiline=multiline_count)
+    for name in list_value_columns(schema) if Fault.MULTILINE in masks else ():
+        found[name] = found.get(name, NO_FAULTS)._replace(multiline=_count(masks[Fault.MULTILINE]))
     return found
 
 

@@ -88,6 +88,18 @@ class FieldPath:
         return found
 
 
+def descend(steps: Sequence[Step], document: object) -> tuple[int, object]:
+    """Follow the steps as far as possible. Return their number and the value that they lead to."""
+    for depth, step in enumerate(steps):
+        if isinstance(document, dict) and step in (members := cast("Mapping[Step, object]", document)):
+            document = members[step]
+        elif isinstance(document, list) and type(step) is int and step < len(items := cast("list[object]", document)):
+            document = items[step]
+        else:
+            return depth, cast("object", document)
+    return len(steps), document
+
+
 def _parse_steps(text: str) -> tuple[Step, ...]:
     dotted = text if text.startswith("[") else f".{text}"
     steps: list[Step] = []

@@ -14,7 +14,7 @@
 typedef struct {
     const char *name;
     Py_ssize_t name_bytes, index;
-    int members, elements, children_end, end;
+    int members, elements, children_end, end, parent;
     uint64_t name_sizes; /* bit n is set if the size of a member's name is n modulo 64 */
 } Node;
 
@@ -24,6 +24,9 @@ typedef struct {
     int node, flat_node; /* flat_node wins if the document has it; it equals node if there is no flat name */
     int per_second;      /* the unit of timestamp cells */
     int scale;           /* a timestamp's number is multiplied by 10^scale; NO_UNIT accepts only integers */
+    int toggled_node;    /* the field with Connect's envelope added or removed, or 0 */
+    int schema_node;     /* the envelope's `schema` if toggled_node is inside the envelope, or 0 */
+    bool is_top_member;  /* so an object without an envelope cannot drop it */
 } Field;
 
 enum { NO_UNIT = -1 };
@@ -33,7 +36,7 @@ typedef struct {
     PyObject *source;
     Node *nodes;
     Field *fields;
-    int node_count, field_count;
+    int node_count, field_count, schema_node;
     bool reads_whole_document;
 } Plan;
 
@@ -124,24 +127,46 @@ static void skip_prefix(Cursor *from) {
         from->at += 5;
 }
 
-/* Note the value at each node. Return false unless the input is one JSON value of a kind that the plan reads. */
+/* Note the value at each node. Return false unless the input is an object, a list or a scalar that the plan reads. */
 static bool read_document(Cursor from, const Plan *plan, const Walk *walk) {
-    const Node *root = plan->nodes;
-    for (int i = 0; i < plan->node_count; i++) walk->values[i].kind = ABSENT;
+    for (int top = plan->nodes->members; top < plan->nodes->children_end; top++) {
+        if (walk->values[top].kind == CONTAINER)
+            for (int i = plan->nodes[top].members; i < plan->nodes[top].end; i++) walk->values[i].kind = ABSENT;
+        walk->values[top].kind = ABSENT;
+    }
     skip_prefix(&from);
     int first = take_token(&from);
-    if (first != '{' && !plan->reads_whole_document && !(first == '[' && root->elements < root->children_end))
-        return false;
+    if (first != '{' && first != '[' && !plan->reads_whole_document) return false;
     bool is_container = first == '{' || first == '[';
     return (is_container ? read_container(&from, first, walk, 0, 0) : read_scalar(&from, first, walk->values)) &&
            take_token(&from) == END;
+}
+
+static inline bool is_object(const Value *value) { return value->kind == CONTAINER && *value->text.span.at == '{'; }
+
+typedef enum { NO_DROP, UNREADABLE, OTHER_PARENT, OTHER_ENVELOPE } Drop; /* `store.decoding.faults.DROP_CODES` */
+
+/* Explain a field that is absent from a valid document. */
+static inline Drop find_drop(const Field *field, const Walk *walk) {
+    const Node *step = &walk->nodes[field->node];
+    while (step->parent && walk->values[step->parent].kind == ABSENT) step = &walk->nodes[step->parent];
+    const Value *parent = &walk->values[step->parent], *schema = &walk->values[field->schema_node];
+    if (!step->parent && field->toggled_node && walk->values[field->toggled_node].kind > NULL_WORD)
+        return !field->schema_node || schema->kind == NULL_WORD || is_object(schema) ? OTHER_ENVELOPE : NO_DROP;
+    Cursor text = parent->text.span;
+    if (parent->kind != CONTAINER)
+        return parent->kind == NULL_WORD || (parent->kind == TEXT && text.at == text.end) ? NO_DROP : OTHER_PARENT;
+    if ((take(&text) == '{') == (step->index < 0)) return NO_DROP;
+    take_token(&text);
+    return text.at == text.end ? NO_DROP : OTHER_PARENT;
 }
 
 /* -------------------------------------------------------------------------------------------- converting values -- */
 
 /* The output of one field in one call. Each mask is a bytearray that is created when its first row is set. */
 typedef struct {
-    PyObject *codes, *nulls, *mistyped;
+    PyObject *codes, *nulls, *mistyped, *drops;
+    char *null_bytes; /* the contents of `nulls`, which sparse records set often */
 } Column;
 
 typedef enum { FAILED = -1, IS_SET, IS_MISSING, IS_MISTYPED } Outcome; /* failed: a Python exception is set */
@@ -239,6 +264,7 @@ static bool read_nodes(Plan *plan, PyObject *nodes) {
         }
         for (int child = node->members; child < node->elements; child++)
             node->name_sizes |= (uint64_t)1 << (plan->nodes[child].name_bytes & 63);
+        for (int child = node->members; child < node->children_end; child++) plan->nodes[child].parent = i;
     }
     return true;
 }
@@ -247,17 +273,21 @@ static bool read_fields(Plan *plan, PyObject *fields) {
     for (int i = 0; i < plan->field_count; i++) {
         Field *field = &plan->fields[i];
         const char *type;
-        if (!PyArg_ParseTuple(PyTuple_GetItem(fields, i), "spiiii", &type, &field->is_lenient, &field->node,
-                              &field->flat_node, &field->per_second, &field->scale))
+        if (!PyArg_ParseTuple(PyTuple_GetItem(fields, i), "spiiii|ii", &type, &field->is_lenient, &field->node,
+                              &field->flat_node, &field->per_second, &field->scale, &field->toggled_node,
+                              &field->schema_node))
             return false;
         field->type = *type;
-        bool has_nodes = field->node >= 0 && field->node < plan->node_count && field->flat_node >= 0 &&
-                         field->flat_node < plan->node_count;
+        unsigned count = (unsigned)plan->node_count;
+        bool has_nodes = (unsigned)field->node < count && (unsigned)field->flat_node < count &&
+                         (unsigned)field->toggled_node < count && (unsigned)field->schema_node < count;
         if (!has_nodes || field->per_second < 1 || field->scale < NO_UNIT || field->scale > 9) {
             PyErr_Format(PyExc_ValueError, "field %d has an invalid node or unit", i);
             return false;
         }
         plan->reads_whole_document |= field->node == 0;
+        if (field->schema_node) plan->schema_node = field->schema_node;
+        field->is_top_member = field->node < plan->nodes->elements;
     }
     return true;
 }
@@ -304,12 +334,12 @@ static bool prepare_columns(Extraction *to, PyObject *codes) {
     return true;
 }
 
-static inline bool set_mask(PyObject **mask, Py_ssize_t row, Py_ssize_t rows) {
+static inline bool set_mask(PyObject **mask, Py_ssize_t row, Py_ssize_t rows, char code) {
     if (!*mask) {
         if (!(*mask = PyByteArray_FromStringAndSize(NULL, rows))) return false;
         memset(PyByteArray_AsString(*mask), 0, (size_t)rows);
     }
-    PyByteArray_AsString(*mask)[row] = 1;
+    PyByteArray_AsString(*mask)[row] = code;
     return true;
 }
 
@@ -327,11 +357,16 @@ static bool extract_row(Extraction *to, Py_ssize_t row, bool *is_json) {
     }
     to->turn_bytes += document.end - document.at + (Py_ssize_t)to->plan->field_count * STEP_TURN_BYTES;
     PyThreadState *paused = to->turn_bytes > TURN_BYTES ? PyEval_SaveThread() : NULL;
-    *is_json = to->binary ? decoded != NULL : read_document(document, to->plan, &to->walk);
+    const Node *root = to->plan->nodes;
+    bool is_valid = to->binary ? decoded != NULL : read_document(document, to->plan, &to->walk);
+    *is_json = is_valid && (to->binary || is_object(to->walk.values) || to->plan->reads_whole_document ||
+                            root->elements < root->children_end);
     if (paused) {
         PyEval_RestoreThread(paused);
         to->turn_bytes = 0;
     }
+    bool may_drop = !to->binary && ((const int64_t *)to->documents.starts.buf)[row] >= 0;
+    bool is_bare = is_valid && is_object(to->walk.values) && to->walk.values[to->plan->schema_node].kind == ABSENT;
     for (int i = 0; i < to->plan->field_count; i++) {
         const Field *field = &to->plan->fields[i];
         const Value *value = decoded ? &decoded[i] : &to->walk.values[field->flat_node];
@@ -341,19 +376,28 @@ static bool extract_row(Extraction *to, Py_ssize_t row, bool *is_json) {
         Outcome outcome = *is_json ? convert(field, column, value, to->walk.scratch, cell) : IS_MISSING;
         if (outcome == IS_SET) continue;
         *cell = 0;
-        if (outcome == FAILED || !set_mask(&column->nulls, row, to->rows)) return false;
-        if (outcome == IS_MISTYPED && !set_mask(&column->mistyped, row, to->rows)) return false;
+        if (outcome == FAILED) return false;
+        if (!column->null_bytes) {
+            if (!set_mask(&column->nulls, row, to->rows, 1)) return false;
+            column->null_bytes = PyByteArray_AsString(column->nulls);
+        }
+        column->null_bytes[row] = 1;
+        if (outcome == IS_MISTYPED && !set_mask(&column->mistyped, row, to->rows, 1)) return false;
+        if (!may_drop || (is_bare && field->is_top_member)) continue;
+        Drop drop = !is_valid ? UNREADABLE : value->kind == ABSENT ? find_drop(field, &to->walk) : NO_DROP;
+        if (drop && !set_mask(&column->drops, row, to->rows, (char)drop)) return false;
     }
     return true;
 }
 
-/* Return a list of each field's (null mask, mistyped mask). */
+/* Return a list of each field's (null mask, mistyped mask, drop codes). */
 static PyObject *list_masks(const Extraction *from) {
     PyObject *masks = PyList_New(from->plan->field_count);
     for (int i = 0; masks && i < from->plan->field_count; i++) {
-        PyObject *nulls = from->columns[i].nulls, *mistyped = from->columns[i].mistyped;
-        PyObject *pair = PyTuple_Pack(2, nulls ? nulls : Py_None, mistyped ? mistyped : Py_None);
-        if (!pair || PyList_SetItem(masks, i, pair)) Py_CLEAR(masks);
+        const Column *one = &from->columns[i];
+        PyObject *own = PyTuple_Pack(3, one->nulls ? one->nulls : Py_None, one->mistyped ? one->mistyped : Py_None,
+                                     one->drops ? one->drops : Py_None);
+        if (!own || PyList_SetItem(masks, i, own)) Py_CLEAR(masks);
     }
     return masks;
 }
@@ -377,6 +421,7 @@ PyObject *kernel_extract(PyObject *module, PyObject *args) {
     for (int i = 0; to.columns && i < plan->field_count; i++) {
         Py_XDECREF(to.columns[i].nulls);
         Py_XDECREF(to.columns[i].mistyped);
+        Py_XDECREF(to.columns[i].drops);
     }
     close_binary(to.binary);
     PyBuffer_Release(&to.cells);

@@ -205,7 +205,7 @@ class PackSource:
         return [(row, (first, end, *(sealed if first < self._cut else ()))) for row, first, end in bounds]
 
     def find_mistyped(self, row: int, decoder: AttributeDecoder) -> tuple[int, dict[str, Block]]:
-        """Return the number of a piece's events, and those with a mistyped value by attribute."""
+        """Return the number of a piece's events, and those with a fault by its key."""
         block = self._read(self._pieces, row, decoder, wants_masks=True)
         keys = Block(block.timestamps, block.partitions, block.offsets)
         masks = {name: one.values.astype(np.bool_, copy=False) for name, one in block.columns.items()}
@@ -273,7 +273,7 @@ class PackSource:
         return slice_block(block, _count_before(block, span.first_ms), _count_before(block, span.end_ms))
 
     def _read(self, pieces: Pieces, row: int, decoder: AttributeDecoder | None, *, wants_masks: bool = False) -> Block:
-        """Read a piece. With `wants_masks`, its columns say which values are mistyped."""
+        """Read a piece. With `wants_masks`, its columns are the masks of the faults."""
         first, end = int(pieces.first_offsets[row]), int(pieces.end_offsets[row])
         timestamps, offsets = [np.empty(0, np.int64)], [np.empty(0, np.int64)]
         values, keys, headers = list[Spans](), list[Spans](), list[Spans]()
@@ -294,9 +294,7 @@ class PackSource:
         columns: dict[str, Column] = {}
         if decoder is not None and values:
             decoded = decoder.decode_records(values, keys, headers)
-            columns = (
-                {name: Column(one) for name, one in decoded.is_mistyped.items()} if wants_masks else decoded.columns
-            )
+            columns = {name: Column(one) for name, one in decoded.faults.items()} if wants_masks else decoded.columns
         times, all_offsets = np.concatenate(timestamps), np.concatenate(offsets)
         block = Block(times, repeat_partition(self.partition, len(times)), all_offsets, columns)
         is_selected = (

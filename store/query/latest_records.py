@@ -6,11 +6,14 @@ unchanged, and its filters apply after the choice. Those on the key also apply b
 Offsets order the records of a partition. If a key is in several partitions, the last records of these compete in event
 order. Keys are compared by a digest of 128 bits, so their length does not matter. The digests fall into buckets,
 which are sorted one at a time. If the node lacks the memory for all buckets, each of several scans fills some of them.
+
+If the keys are not all written in one form, `find_spellings` scans them again and compares their contents.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false, reportUnknownVariableType=false
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from hashlib import blake2b
@@ -20,8 +23,10 @@ from typing import Any, Final, NamedTuple, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from ..decoding.key_spellings import KEY_HEADER, compile_form, list_key_texts, read_key
 from ..decoding.lenient_json import REGISTRY_PREFIX_BYTES
-from ..errors import QueryTooLargeError
+from ..decoding.schema_cache import SchemaCache, SchemaId
+from ..errors import DamagedValueError, MissingSchemaError, QueryTooLargeError, UnreadableSchemaError
 from ..index.filtered_source import FilteredSource
 from ..limits.nonblocking import before_long_work, measure_room, reserve_memory
 from ..model.blocks import Block, BoolArray, Int32Array, Int64Array
@@ -52,11 +57,30 @@ _CANDIDATE: Final = np.dtype([("high", "u8"), ("low", "u8"), ("is_deleted", "?")
 Rows = NDArray[np.void]
 
 
+class Conflicts(NamedTuple):
+    """The keys that have several last records, not all of them tombstones, and the place of one such record."""
+
+    key_count: int = 0
+    at: tuple[int, int] = (-1, -1)
+
+    def add(self, rows: Rows) -> "Conflicts":
+        """Add the conflicts among last records that are sorted by the high half of their digests."""
+        digests = rows["high"]
+        found = rows[np.isin(digests, digests[1:][digests[1:] == digests[:-1]]) & ~rows["is_deleted"]]
+        if not len(found):
+            return self
+        place = found["place"][0]
+        return Conflicts(
+            self.key_count + len(np.unique(found["high"])), (int(place["partition"]), int(place["offset"]))
+        )
+
+
 class LatestRecords(NamedTuple):
     """The chosen records. Of `read_count` records, `keyless_count` had no key, such as the one at `keyless_at`.
 
     `has_mixed_key_schemas` means that keys in Kafka Connect's JSON state different schemas. `key_schema_ids` has
-    some registry ids with which keys seem to begin. Binary numbers can look the same.
+    some registry ids with which keys seem to begin. Binary numbers can look the same. `spread` counts the keys
+    that are in several partitions.
     """
 
     plan: ScanPlan
@@ -65,6 +89,8 @@ class LatestRecords(NamedTuple):
     keyless_at: tuple[int, int]
     has_mixed_key_schemas: bool
     key_schema_ids: Sequence[int]
+    spread: Conflicts
+    has_mixed_forms: bool
 
 
 def select_latest(plan: ScanPlan, conditions: Sequence[Filter] = ()) -> LatestRecords:
@@ -73,15 +99,11 @@ def select_latest(plan: ScanPlan, conditions: Sequence[Filter] = ()) -> LatestRe
     Keys that cannot meet the `conditions` may be omitted. The caller still applies all of them to the result.
     """
     chosen: list[Rows] = []
-    scan = _KeyScan(plan, _select_key_conditions(conditions))
-    while len(chosen) < BUCKET_COUNT:
-        buckets = scan.fill_buckets(len(chosen))
-        while buckets:
-            rows = _keep_highest_offsets(buckets.pop(0))
-            ranks = [rows["place"]["time_ms"], rows["place"]["partition"]]
-            rows = _keep_last(rows, [rows["high"], rows["low"]], ranks)
-            places = rows["place"][~rows["is_deleted"]]
-            chosen.append(places[_number_logs(places).argsort()])
+    scan, spread = _KeyScan(plan, conditions), Conflicts()
+    for rows in scan.iter_buckets():
+        spread, last = spread.add(rows), _keep_newest(rows)
+        places = last["place"][~last["is_deleted"]]
+        chosen.append(places[_number_logs(places).argsort()])
         if sum(map(len, chosen)) > RESULT_KEYS_MAX:
             raise QueryTooLargeError(
                 f"The topic has more than {RESULT_KEYS_MAX:,} current keys, which is the limit of __latest. Filter by"
@@ -94,7 +116,19 @@ def select_latest(plan: ScanPlan, conditions: Sequence[Filter] = ()) -> LatestRe
         scan.keyless_at,
         scan.has_mixed_key_schemas,
         [int.from_bytes(one) for one in scan.key_prefixes],
+        spread,
+        scan.has_mixed_forms,
     )
+
+
+def find_spellings(
+    plan: ScanPlan, conditions: Sequence[Filter], registered: SchemaCache
+) -> tuple[Conflicts, set[SchemaId]]:
+    """Count the keys whose content has several spellings. Also return some schemas that keys needed. Blocks."""
+    scan, found = _ContentScan(plan, conditions, registered), Conflicts()
+    for rows in scan.iter_buckets():
+        found = found.add(_keep_newest(rows))
+    return found, scan.missing_schemas
 
 
 def _select_key_conditions(conditions: Sequence[Filter]) -> list[Filter]:
@@ -133,14 +167,23 @@ class _KeyScan:
 
     def __init__(self, plan: ScanPlan, conditions: Sequence[Filter]) -> None:
         self._plan = plan
-        self._query = replace(_QUERY, conditions=conditions)
+        self._query = replace(_QUERY, conditions=_select_key_conditions(conditions))
         self.read_count = self.keyless_count = 0
         self.keyless_at = -1, -1
         self.has_mixed_key_schemas = False
         self.key_prefixes: list[bytes] = []
         self._key_schema = b""
+        self.has_mixed_forms = False
+        self._form: re.Pattern[bytes] | None = None
 
-    def fill_buckets(self, first: int) -> list[list[Rows]]:
+    def iter_buckets(self) -> Iterator[Rows]:
+        """Yield the last record of each key in each partition, sorted by digest within each bucket."""
+        buckets: list[list[Rows]] = []
+        for number in range(BUCKET_COUNT):
+            buckets = buckets or self._fill_buckets(number)
+            yield _keep_highest_offsets(buckets.pop(0))
+
+    def _fill_buckets(self, first: int) -> list[list[Rows]]:
         """Return the candidates of the buckets from number `first` on, for as many as fit in memory."""
         buckets: list[list[Rows]] = [[np.empty(0, _CANDIDATE)] for _ in range(first, BUCKET_COUNT)]
         for rows in self._read_buffered():
@@ -178,18 +221,22 @@ class _KeyScan:
                     self.keyless_count += len(keyless)
                     self.keyless_at = keyless["_partition"][-1].as_py(), keyless["_offset"][-1].as_py()
                 keyed = batch.filter(batch[KEY].is_valid()) if batch[KEY].null_count else batch
-                keys = cast("Any", keyed[KEY]).dictionary_encode()
-                distinct: list[bytes] = keys.dictionary.to_pylist()
-                if digests := [blake2b(key, digest_size=DIGEST_BYTES).digest() for key in distinct]:
-                    self._compare_key_schemas(distinct)
+                if len(keyed):
                     rows = np.empty(len(keyed), _CANDIDATE)
-                    words = np.frombuffer(b"".join(digests), np.uint64).reshape(-1, 2)
-                    rows["high"], rows["low"] = words[to_int64(keys.indices)].T
+                    rows["high"], rows["low"] = self._digest_keys(keyed).T
                     rows["is_deleted"] = to_int64(keyed["_value"].is_null())
                     place = rows["place"]
                     place["time_ms"], place["partition"], place["offset"] = read_event_keys(keyed)
                     place["source"] = number
                     yield rows
+
+    def _digest_keys(self, batch: Any) -> NDArray[np.uint64]:  # noqa: ANN401 - pyarrow's types are incomplete
+        keys = batch[KEY].dictionary_encode()
+        distinct: list[bytes] = keys.dictionary.to_pylist()
+        self._compare_key_schemas(distinct)
+        self._form = self._form or compile_form(distinct[0])
+        self.has_mixed_forms = self.has_mixed_forms or not all(map(self._form.fullmatch, distinct))
+        return _digest(distinct)[to_int64(keys.indices)]
 
     def _compare_key_schemas(self, keys: Sequence[bytes]) -> None:
         """Note a change of schema. Other kinds of keys cost two comparisons for each batch."""
@@ -200,6 +247,41 @@ class _KeyScan:
             self._key_schema = keys[0].partition(_CONNECT_PAYLOAD)[0]
         if self._key_schema and not self.has_mixed_key_schemas:
             self.has_mixed_key_schemas = not all(key.startswith(self._key_schema) for key in keys)
+
+
+class _ContentScan(_KeyScan):
+    """A scan in which the high half of a digest stands for the key's content, as an erasure compares it."""
+
+    def __init__(self, plan: ScanPlan, conditions: Sequence[Filter], registered: SchemaCache) -> None:
+        super().__init__(plan, conditions)
+        self._query = replace(self._query, columns=(*(_QUERY.columns or ()), "_headers"))
+        self._registered = registered
+        self.missing_schemas: Final = set[SchemaId]()
+
+    def _digest_keys(self, batch: Any) -> NDArray[np.uint64]:  # noqa: ANN401 - pyarrow's types are incomplete
+        ids = [{one["key"]: one["value"] for one in own or ()}.get(KEY_HEADER) for own in batch["_headers"].to_pylist()]
+        pairs = [*zip(batch[KEY].to_pylist(), ids, strict=True)]
+        contents, digests = {one: self._normalize(*one) for one in dict.fromkeys(pairs)}, super()._digest_keys(batch)
+        digests[:, 0] = _digest([contents[one] for one in pairs])[:, 0]
+        return digests
+
+    def _normalize(self, key: bytes, header: bytes | None) -> bytes:
+        try:
+            content = read_key(key, header, self._registered)
+        except (MissingSchemaError, DamagedValueError, UnreadableSchemaError) as error:
+            if isinstance(error, MissingSchemaError) and len(self.missing_schemas) < KEY_SCHEMAS_MAX:
+                self.missing_schemas.add(error.schema_id)
+            return key
+        return key if content is None else next(iter(list_key_texts(content)), key)
+
+
+def _digest(keys: Sequence[bytes]) -> NDArray[np.uint64]:
+    digests = [blake2b(key, digest_size=DIGEST_BYTES).digest() for key in keys]
+    return np.frombuffer(b"".join(digests), np.uint64).reshape(-1, 2)
+
+
+def _keep_newest(rows: Rows) -> Rows:
+    return _keep_last(rows, [rows["high"], rows["low"]], [rows["place"]["time_ms"], rows["place"]["partition"]])
 
 
 def _keep_highest_offsets(parts: Sequence[Rows]) -> Rows:

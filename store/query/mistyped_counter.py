@@ -1,9 +1,9 @@
-"""Counts the mistyped values that a query's sources have in its time range, and finds the newest of them.
+"""Counts the faults (`store.decoding.faults`) that a query's sources have in its time range, and finds the newest.
 
 A live index lists these events, and a run's description counts them, so usually no record is read. Records are decoded
 only where that does not suffice:
 
-- in the row groups with nulls of a run whose mistyped values the range or a filter may cut, or that has no counts,
+- in the row groups of a run whose faults the range or a filter may cut, or that lacks some counts,
 - for attributes that were declared or changed after a run was written, and
 - in the packs and the log of a topic without a live index.
 
@@ -11,7 +11,7 @@ That work is limited for each query, begins with the newest source, and is cache
 A run in the object store is read only if the range cuts it, because its description may otherwise serve the query.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, cast
@@ -19,16 +19,18 @@ from typing import Final, cast
 import numpy as np
 
 from ..decoding.attributes import AttributeDecoder
+from ..decoding.faults import Fault, is_plausible
 from ..decoding.schema_cache import SchemaCache
 from ..index.filtered_source import FilteredSource
 from ..index.time_index import IndexSnapshot, find_rows
 from ..inspection.range_warnings import Example, explain_examples
 from ..inspection.samples import Sample, SampledRecord
+from ..inspection.value_counts import map_fault_keys
 from ..limits.lru_cache import BytesCache
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import slice_block, take_rows
 from ..model.blocks import Block
-from ..model.events import TIMESTAMP_MS_MIN, TimeRange
+from ..model.events import ALL_TIME, TIMESTAMP_MS_MIN, TimeRange
 from ..model.schema import Schema
 from ..model.sources import Source
 from ..packs.time_scan import PackSource
@@ -52,12 +54,13 @@ MistypedCache = BytesCache[Hashable, object]
 EventsByColumn = Mapping[str, Block]
 Filters = Sequence[FilteredSource]
 
+_NOT_NULL: Final = (Fault.MULTILINE, Fault.WRONG_UNIT)
 _NOTHING: Final[Mapping[str, object]] = {}
 
 
 @dataclass(slots=True)
 class Tally:
-    """The mistyped values of one column. `load_newest` returns some of the newest events, which are in `source`."""
+    """The events with one fault. `load_newest` returns some of the newest events, which are in `source`."""
 
     count: int = 0
     is_complete: bool = True
@@ -67,7 +70,7 @@ class Tally:
 
 
 def select_suspects(sources: Sequence[Source]) -> list[Source]:
-    """Return the sources that are not known to be free of mistyped values. Every query calls this."""
+    """Return the sources that are not known to be free of faults. Every query calls this."""
     return [
         one
         for one in sources
@@ -76,16 +79,23 @@ def select_suspects(sources: Sequence[Source]) -> list[Source]:
 
 
 class MistypedCounter:
-    """Counts the mistyped values of all columns of `schema` within a time range, for one query.
+    """Counts the faults of some decoded columns by their keys, within a time range, for one query.
 
     Its methods block, and raise WouldWaitError and the errors of the sources. `has_advanced` says that the cache has
     gained a result, and `is_exhausted` that records were left out because of the limit.
     """
 
     def __init__(
-        self, topic_id: bytes, schema: Schema, span: TimeRange, registered: SchemaCache, cache: MistypedCache
+        self,
+        topic_id: bytes,
+        schema: Schema,
+        names: Collection[str],
+        span: TimeRange,
+        registered: SchemaCache,
+        cache: MistypedCache,
     ) -> None:
-        self.tallies: Final = {name: Tally() for name in schema.attributes}
+        self._columns = map_fault_keys(schema, names)
+        self.tallies: Final = {key: Tally() for key in self._columns}
         self.has_advanced = False
         self.is_exhausted = False
         self._topic_id = topic_id
@@ -107,20 +117,26 @@ class MistypedCounter:
                 self._count_pieces(source, filters)
         return self
 
-    def explain(self, topic: str, schema: Schema, name: str) -> Example | None:
-        """Diagnose some of a column's newest mistyped values, if they can be read. `schema` is the topic's."""
+    def explain(self, topic: str, name: str) -> Example | None:
+        """Diagnose some of the newest events with a fault, if they can be read."""
         tally, self._records_left = self.tallies[name], RECORDS_MAX
         if tally.source is None or not len(newest := tally.load_newest()):
             return None
         events = take_rows(newest, np.linspace(0, len(newest) - 1, min(EXAMPLES_MAX, len(newest))).astype(np.intp))
         # The key has every record that the result may quote, so an erased one is not shown again.
-        key = self._topic_id, events.partitions.tobytes(), events.offsets.tobytes(), self._define((name,))
+        key = (
+            self._topic_id,
+            events.partitions.tobytes(),
+            events.offsets.tobytes(),
+            self._define((name,)),
+            *self._schema.attributes,
+        )
         if (example := cast("Example | None", self._cache.get(key))) is None:
             before_long_work()
             records = tally.source.records(events.partitions, events.offsets)
             sampled = [*map(SampledRecord, events.partitions.tolist(), records)]
-            sample = Sample(sampled, self._registered, reads_lines=schema.reads_lines)
-            self._cache.put(key, example := explain_examples(topic, schema, name, sample), EXAMPLE_BYTES)
+            sample = Sample(sampled, self._registered, reads_lines=self._schema.reads_lines)
+            self._cache.put(key, example := explain_examples(topic, self._schema, name, sample), EXAMPLE_BYTES)
         return example
 
     def _count_indexed(self, index: IndexSnapshot, filters: Filters) -> None:
@@ -135,15 +151,21 @@ class MistypedCounter:
         if intersect(file.span, self._span).is_empty:
             return
         may_read = file.is_local or bool(filters) or not covers(self._span, file.span)
-        totals = {name: one for name, one in (file.mistyped or {}).items() if name not in changed}
+        stored = file.description.mistyped
+        totals = {key: one for key, one in (stored or {}).items() if self._columns.get(key, "") not in changed}
         unknown = tuple(
-            name for name in self.tallies if name in changed or (file.mistyped is None and not file.is_full(name))
+            key
+            for key, name in self._columns.items()
+            if name in changed
+            or (file.mistyped is None and (stored is None or key != name) and self._may_have(file, key))
         )
+        # The counts that data format 8 lacks are not worth a download.
+        may_scan = may_read and (file.is_local or any(self._columns[key] == key for key in unknown))
         if unknown:
             key = file.description.sha256, self._define(unknown)
             if (known := cast("dict[str, MistypedCount] | None", self._cache.get(key))) is not None:
                 totals |= known
-            elif (known := self._scan_run(run, unknown, filters, may_read=may_read)) is not None:
+            elif (known := self._scan_run(run, unknown, filters, may_read=may_scan)) is not None:
                 self._store(key, known, len(unknown) * COLUMN_BYTES + len(known) * ENTRY_BYTES)
         cut: list[str] = []
         for name, total in totals.items():
@@ -159,6 +181,14 @@ class MistypedCounter:
         if cut:
             self._scan_run(run, tuple(cut), filters, may_read=may_read)
 
+    def _may_have(self, file: RunFile, key: str) -> bool:
+        """Return False if the summary of a run rules a fault out."""
+        if not key.startswith(Fault.WRONG_UNIT):
+            return key == Fault.MULTILINE or not file.is_full(self._columns[key])
+        name = self._columns[key]
+        known, unit = file.summary(ALL_TIME, [name]).attributes[name], self._schema.field(name).cell_unit
+        return bool(known.count) and not is_plausible(int(known.min or 0), int(known.max or 0), unit.per_second)
+
     def _scan_run(
         self, run: StoredRun, names: tuple[str, ...], filters: Filters, *, may_read: bool
     ) -> dict[str, MistypedCount] | None:
@@ -169,7 +199,9 @@ class MistypedCounter:
         before_long_work()
         file, changed = (run.file, run.decoded_names) if isinstance(run, EvolvedRun) else (run, ())
         groups = file.groups_in(self._span)
-        suspects = groups if any(name in changed for name in names) else [*file.find_null_groups(names, groups)]
+        columns = [*{self._columns[key] for key in names}]
+        needs_all = any(self._columns[key] in changed or key.startswith(_NOT_NULL) for key in names)
+        suspects = groups if needs_all else [*file.find_null_groups(columns, groups)]
         totals: dict[str, MistypedCount] = {}
         for group in reversed(suspects):
             if (found := self._read_group(file, group, names)) is None:
@@ -197,8 +229,8 @@ class MistypedCounter:
         block = file.read_row_group(group, [ROW_NUMBER])
         records = file.record_parts(block.columns[ROW_NUMBER].values.astype(np.int64, copy=False))
         keys = Block(block.timestamps, block.partitions, block.offsets)
-        masks = self._make_decoder(names).decode_parts(records).is_mistyped
-        found = {name: take_rows(keys, mask) for name, mask in masks.items() if mask.any()}
+        masks = self._make_decoder(names).decode_parts(records).faults
+        found = {name: take_rows(keys, mask) for name, mask in masks.items() if name in names and mask.any()}
         self._store(key, found, len(names) * COLUMN_BYTES + _count_events(found) * EVENT_BYTES)
         return found
 
@@ -216,7 +248,7 @@ class MistypedCounter:
             before_long_work()
             record_count, found = source.find_mistyped(row, self._make_decoder(names))
             self._records_left -= record_count
-            if found:
+            if found := {key: one for key, one in found.items() if key in self.tallies}:
                 self._add_events(source, found, filters)
             else:
                 self._store(key, found, len(names) * COLUMN_BYTES)
@@ -246,14 +278,19 @@ class MistypedCounter:
         self.has_advanced = True
 
     def _make_decoder(self, names: Sequence[str]) -> AttributeDecoder:
-        return AttributeDecoder(self._schema.only(names) or self._schema, self._registered)
+        schema = self._schema.only({self._columns[key] for key in names}) or self._schema
+        return AttributeDecoder(schema, self._registered, checks_units=True)
 
     def _define(self, names: tuple[str, ...]) -> Hashable:
-        """Return everything that determines which values of these columns are mistyped."""
+        """Return everything that determines which events have these faults."""
         if (found := self._definitions.get(names)) is None:
             schema = self._schema
             settings = schema.reads_header_ids, schema.reads_lines, len(self._registered.kinds)
-            found = self._definitions[names] = names, frozenset((one, schema.field(one)) for one in names), settings
+            found = self._definitions[names] = (
+                names,
+                frozenset((one, schema.field(self._columns[one])) for one in names),
+                settings,
+            )
         return found
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from ..decoding.faults import split_key
 from ..errors import DamagedIndexError, DamagedRunError
 from ..index.tick_emission import Totals
 from ..model import summaries as aggregates
@@ -25,6 +26,7 @@ from ..model.ticks import LatePolicy, Tick
 
 FORMAT: Final = 1
 MISTYPED_COUNTS_FROM: Final = 8
+FAULT_COUNTS_FROM: Final = 9
 
 # (split number, version)
 ManifestKey = tuple[int, int]
@@ -38,7 +40,7 @@ class RunKind(StrEnum):
 
 
 class MistypedCount(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The number of a column's values that are null because of their type, and the times of the first and the last."""
+    """The number of events with one fault, and the times of the first and the last."""
 
     count: int
     first_ms: int
@@ -62,8 +64,9 @@ def add_mistyped(counts: dict[str, MistypedCount], column: str, timestamps: Int6
 class RunDescription(msgspec.Struct, array_like=True, frozen=True, kw_only=True, gc=False):
     """Describes one run file. Time bounds are inclusive, and (0, -1) if it is empty.
 
-    `digest` covers the rows' content, and `sha256` the file's bytes. `mistyped` has the columns with mistyped values,
-    and is None if these were not counted, as before data format 8.
+    `digest` covers the rows' content, and `sha256` the file's bytes. `mistyped` counts faults by their keys
+    (`store.decoding.faults`), and is None before data format 8. Without `counts_all_faults`, which needs data format 9,
+    it has only the mistyped values.
     """
 
     name: str
@@ -78,6 +81,7 @@ class RunDescription(msgspec.Struct, array_like=True, frozen=True, kw_only=True,
     mistyped: dict[str, MistypedCount] | None = None
     writers: Sequence[tuple[bool, int | str, str]] | None = None
     """The `decoding.outlines.Writer` tuples with which attributes were decoded. They need data format 8."""
+    counts_all_faults: bool = False
 
     @property
     def span(self) -> TimeRange:
@@ -250,10 +254,21 @@ class SplitManifest(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
         """Return whether the event belongs to this split or an earlier one, and so is sealed."""
         return self.last_tick.tick().emits(partition, offset, timestamp_ms)
 
+    def without_other_faults(self) -> "SplitManifest":
+        """Return the manifest with only the counts of mistyped values, as in data format 8."""
+        runs: list[RunDescription] = []
+        for run in self.runs:
+            counts = run.mistyped and {key: one for key, one in run.mistyped.items() if split_key(key)[1] == key}
+            runs.append(msgspec.structs.replace(run, mistyped=counts, counts_all_faults=False))
+        return msgspec.structs.replace(self, runs=runs)
+
     def without_inspection(self) -> "SplitManifest":
         """Return the manifest without the mistyped counts and writers of its runs, which need data format 8."""
         return msgspec.structs.replace(
-            self, runs=[msgspec.structs.replace(run, mistyped=None, writers=None) for run in self.runs]
+            self,
+            runs=[
+                msgspec.structs.replace(run, mistyped=None, writers=None, counts_all_faults=False) for run in self.runs
+            ],
         )
 
     def pack(self) -> bytes:

@@ -101,7 +101,7 @@ class RunFile:
         remote: ClosedFile | None = None,
     ) -> None:
         self.is_local = remote is None
-        self.mistyped = description.mistyped
+        self.mistyped = description.mistyped if description.counts_all_faults else None
         self._to_prefetch = remote if remote is not None and isinstance(remote, PrefetchableFile) else None
         self._path = path
         self._description = description

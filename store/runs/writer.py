@@ -24,6 +24,7 @@ import numpy as np
 from oscompat.files import sync_file
 
 from ..decoding.attributes import AttributeDecoder
+from ..decoding.faults import split_key
 from ..decoding.outlines import limit_writers
 from ..decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
 from ..encoding.int_columns import pack_columns
@@ -105,8 +106,8 @@ class RunWriter:
     fit (`timestamp_units`). Input timestamps are always in the unit of `format.run_schema`. `field_ids` is the result
     of `store.model.field_ids.select_ids`.
 
-    A stored null does not say whether its value is mistyped. So with `has_attributes`, the columns that have nulls are
-    decoded again to count those values, but only the `suspects` unless that is None.
+    A stored cell does not say whether it has a fault. So with `has_attributes`, the columns that may have one are
+    decoded again, but only for the fault keys in `suspects` unless that is None.
     """
 
     def __init__(  # noqa: PLR0913 - the last five are optional
@@ -125,10 +126,14 @@ class RunWriter:
         self._temporary = path.with_name(f"{path.name}.tmp")
         self._kind = kind
         self._types = {} if schema is None else dict(schema.attributes)
-        self._decoder = None if schema is None or has_attributes else AttributeDecoder(schema, registered)
+        self._decoder = (
+            None if schema is None or has_attributes else AttributeDecoder(schema, registered, checks_units=True)
+        )
         self._schema = schema
         self._registered = registered
-        self._suspects = [name for name in self._types if suspects is None or name in suspects]
+        # A fault of the whole value has no column's name.
+        names = {""} if suspects is None else {split_key(key)[1] for key in suspects}
+        self._suspects = [name for name in self._types if name in names or "" in names]
         self._mistyped: dict[str, MistypedCount] | None = {}
         self._arrow_schema = attach_ids(
             run_schema(schema, is_late=kind is RunKind.LATE), map_ids(self._types, field_ids)
@@ -204,6 +209,7 @@ class RunWriter:
             digest=digest,
             packed_summary=self._summary.pack(),
             mistyped=self._mistyped,
+            counts_all_faults=self._mistyped is not None,
             writers=limit_writers(() if self._decoder is None else self._decoder.writers),
         )
 
@@ -237,7 +243,7 @@ class RunWriter:
             self._recount_mistyped(rows, keys)
         else:
             decoded = self._decoder.decode_parts(RunRecords(count, rows.column))
-            self._count_mistyped(decoded.is_mistyped, keys)
+            self._count_mistyped(decoded.faults, keys)
             columns = decoded.columns
             for name, column in columns.items():
                 rows = rows.append_column(self._arrow_schema.field(name), column_to_arrow(column, self._types[name]))
@@ -262,10 +268,14 @@ class RunWriter:
     def _recount_mistyped(self, rows: "pa.Table", keys: Block) -> None:
         if self._schema is None or self._mistyped is None:
             return
-        names = {name for name in self._suspects if rows.column(name).null_count} - self._schema.computed.keys()
+        names = {
+            name
+            for name in self._suspects
+            if rows.column(name).null_count or self._schema.reads_lines or self._types[name].time_unit
+        } - self._schema.computed.keys()
         if (schema := self._schema.only(names)) is not None:
-            decoder = AttributeDecoder(schema, self._registered)
-            self._count_mistyped(decoder.decode_parts(RunRecords(len(keys), rows.column)).is_mistyped, keys)
+            decoder = AttributeDecoder(schema, self._registered, checks_units=True)
+            self._count_mistyped(decoder.decode_parts(RunRecords(len(keys), rows.column)).faults, keys)
             if decoder.missing_schemas:
                 self._mistyped = None
 

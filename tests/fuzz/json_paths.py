@@ -7,9 +7,10 @@ from store.model.field_paths import FieldPath, RecordPart
 from store.model.fields import AttributeType, Field, TimeUnit
 
 KINDS = [AttributeType(name) for name in ("long", "double", "string", "boolean", "timestamp", "timestamp", "json")]
-STEPS = (*"aaaaaabbbé", "a.b", 0, 0, 1, 3)
+STEPS = (*"aaaaaabbbé", "a.b", "payload", 0, 0, 1, 3)
 # These include escaped spellings of the steps, and flat names of short paths.
 NAMES = ('"a"', '"a"', '"\\u0061"', '"b"', '"b"', '"é"', '"\\u00e9"', '"a.b"', '"a.a"', '"a[0]"', '"[0].a"', '"x"')
+NAMES += ('"payload"', '"schema"')
 BLANKS = ("", "", "", " ", "\n\t\r ")
 QUOTED_WORDS = (
     "true",

@@ -260,3 +260,16 @@ def test_a_user_without_read_can_alter_and_describe_but_sees_no_record(tmp_path)
         assert "secret" not in f"{node.get('/metrics')}{node.log.read_text()}"
     finally:
         node.stop()
+
+
+def test_a_load_warns_about_keys_whose_times_run_backwards_until_it_is_sorted(node, tmp_path):
+    rows = ["2026-01-07 10:00,A,delivered", "2026-01-05 10:00,A,open", "2026-01-04 10:00,B,open"]
+    for name, lines, status in (
+        ("backwards", rows, "open"),
+        ("sorted", sorted(rows), "delivered"),
+        ("by_key", rows[::2], "delivered"),
+    ):
+        (path := tmp_path / f"{name}.csv").write_text("\n".join(["time,parcel,status", *lines]))
+        result = run(node, "load", name, str(path), "--key", "parcel", "--create")
+        assert ("__latest" in result.stderr) == (status == "open")
+        assert status in run(node, "query", f"SELECT status FROM {name}.__latest WHERE parcel = 'A'").stdout

@@ -360,6 +360,7 @@ def _load_files(  # noqa: PLR0913 - the parts of one command line
     from ..clients.kafka import KafkaCluster
     from ..clients.listener_selection import select_servers
     from ..loader.journal import GROUP_PREFIX, Journal, make_attempt
+    from ..loader.key_order import KeyOrderCheck
     from ..loader.lateness import LoadHold
     from ..loader.resumption import EarlierAttempts
     from ..loader.routing import route
@@ -388,7 +389,10 @@ def _load_files(  # noqa: PLR0913 - the parts of one command line
         for abandoned in related if is_restarted else ():
             _delete_group(client, abandoned.group)
         progress = journal.begin(attempt, resumed.progress)
-        pieces = hold.count(route(files, partition_count, resumed.stored), times, limits.event_time_configs)
+        order = KeyOrderCheck()
+        pieces = hold.count(
+            order.watch(route(files, partition_count, resumed.stored)), times, limits.event_time_configs
+        )
         try:
             with hold.keep(times), _progress_bar(f"loading {name}", files) as update:
                 sent_count = send(Target(servers, name, limits, hold.lease), journal, progress, pieces, update)
@@ -401,6 +405,7 @@ def _load_files(  # noqa: PLR0913 - the parts of one command line
             click.echo("\nInterrupted. Run the same command again to resume.", err=True)
             raise
     _delete_group(client, progress.group)
+    show_warnings(order.list_warnings(name))
     return sent_count, hold.lateness
 
 

@@ -10,7 +10,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
@@ -19,12 +19,13 @@ from sharding.api.topics import Topic
 from sharding.errors import SchemaUnavailableError
 from sharding.topics.configs import reads_header_ids, reads_lines, skipped_schemas
 from store.decoding.attributes import AttributeDecoder, DecodedAttributes
+from store.decoding.connect_types import ENVELOPE_PAYLOAD, ENVELOPE_SCHEMA
+from store.decoding.faults import VALUE_FAULTS, Fault
+from store.decoding.lenient_json import try_parse_object
 from store.decoding.outlines import Outline, Writer
-from store.decoding.registry_framing import all_null_mask
 from store.decoding.schema_cache import SchemaId
 from store.encoding.arrow_buffers import from_numpy
 from store.errors import RegistryAwayError
-from store.inspection.causes import Unreadable
 from store.inspection.field_binder import load_roots
 from store.inspection.field_inference import FoundField, find_fields
 from store.inspection.located_records import SampledRecord
@@ -48,12 +49,9 @@ PAYLOAD: Final = ("_value", "_headers")
 """The columns that a batch needs besides the event key."""
 DENIED_SCHEMAS_MAX: Final = 100
 """Binary values can seem to name any number of schemas. After this many denials, no further one is requested."""
-EXAMINED_RECORDS_MAX: Final = 50
 WRITERS_MAX: Final = 200
 _NUMBERS: Final = (AttributeType.LONG, AttributeType.DOUBLE)
 _NON_FINITE: Final = frozenset(('"NaN"', '"Infinity"', '"-Infinity"'))
-
-Fault = Literal["unreadable", "multiline", "mistyped"]
 
 
 @dataclass(slots=True)
@@ -65,10 +63,11 @@ class FaultCount:
     partition: int = -1
     offset: int = -1
     cause: str = ""
+    record: SampledRecord | None = None
 
 
-FaultCounts = dict[tuple[Fault, str], FaultCount]
-"""Counts by the fault and the name of its field, which is empty for a fault of the whole value."""
+FaultCounts = dict[str, FaultCount]
+"""Counts by the keys of `store.decoding.faults`."""
 
 
 class Misfit(NamedTuple):
@@ -93,6 +92,8 @@ class RecordDecoder:
         self.reads_lines = reads_lines(topic.configs)
         self.faults: Final[FaultCounts] = {}
         self.fidelities: Final = defaultdict[FieldPath, Fidelity](Fidelity)
+        self.is_enveloped: Final[dict[str, bool]] = {}
+        """Whether the first record that gave a field a value has Connect's envelope."""
         self._reads_header_ids = reads_header_ids(topic.configs, default=topic.reads_header_ids)
         self._schemas = schemas
         self._loop = asyncio.get_running_loop()
@@ -196,29 +197,23 @@ class RecordDecoder:
 
     def count_faults(self, batch: pa.RecordBatch, decoded: DecodedAttributes, counts: FaultCounts) -> None:
         """Add the values of a batch that were not read, or only in part, to the `counts` of its scan."""
-        unreadable = counts.setdefault(("unreadable", ""), FaultCount())
-        if (count := decoded.not_json_count - batch["_value"].null_count) > 0:
-            unreadable.count += count
-            if not unreadable.cause:
-                self._find_unreadable(batch, decoded, unreadable)
-        others: dict[tuple[Fault, str], Sequence[int]] = {("multiline", ""): decoded.multiline_rows}
-        others |= {("mistyped", name): np.flatnonzero(mask).tolist() for name, mask in decoded.is_mistyped.items()}
-        for key, rows in others.items():
-            for partition, record in self.iter_records(batch, rows[:1]):
-                one = counts.setdefault(key, FaultCount(total=unreadable.total))
-                one.count, one.partition, one.offset = one.count + len(rows), partition, record.offset
+        total = counts.setdefault(Fault.UNREADABLE, FaultCount()).total
+        keys = {*VALUE_FAULTS, *(one + name for one in (Fault.PARENT, Fault.ENVELOPE) for name in decoded.columns)}
+        for key, mask in (decoded.faults | decoded.is_mistyped).items():
+            if key in keys or key in decoded.is_mistyped:
+                one, rows = counts.setdefault(key, FaultCount(total=total)), np.flatnonzero(mask)
+                for example in self.iter_records(batch, rows[:1].tolist()):
+                    one.count, one.record = one.count + len(rows), example
+                    one.partition, one.offset = example.partition, example.record.offset
+        for name in decoded.columns.keys() - self.is_enveloped.keys():
+            is_null = decoded.columns[name].is_null
+            for row in [0] if is_null is None else np.flatnonzero(~is_null)[:1].tolist():
+                members = try_parse_object(batch["_value"][row].as_py() or b"") or {}
+                self.is_enveloped[name] = members.keys() >= {ENVELOPE_SCHEMA, ENVELOPE_PAYLOAD}
         for key, one in counts.items():
             one.total += len(batch)
             if one.count > self.faults.get(key, FaultCount()).count:
                 self.faults[key] = one
-
-    def _find_unreadable(self, batch: pa.RecordBatch, decoded: DecodedAttributes, fault: FaultCount) -> None:
-        rows = np.flatnonzero(all_null_mask(decoded.columns, len(batch)))[:EXAMINED_RECORDS_MAX].tolist()
-        sample = self.make_sample([*self.iter_records(batch, rows)])
-        for row, (partition, record) in enumerate(sample.records):
-            if isinstance(document := sample.read(row), Unreadable):
-                fault.partition, fault.offset, fault.cause = partition, record.offset, document.reason
-                return
 
     def _count_misfits(self, batch: pa.RecordBatch, field: Field) -> int:
         return sum(int(one.sum()) for one in self.decode(batch, {"field": field}).is_mistyped.values())

@@ -12,9 +12,13 @@ from typing import Final
 import msgspec
 
 from sharding.topics.configs import reads_lines
+from store.decoding.connect_types import ENVELOPE_PAYLOAD
+from store.decoding.faults import Fault, split_key, toggle_envelope
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.errors import InvalidSchemaError
+from store.inspection.causes import Unreadable
 from store.inspection.documents import show_value, to_printable
+from store.inspection.fault_reports import REPORTS, advise, diagnose_fault
 from store.inspection.fix_commands import LINE_FORMAT_OPTIONS, declare, is_assignable, topics_command
 from store.inspection.topic_warnings import Problem, TopicWarning
 from store.model.fields import AttributeType, Field
@@ -24,7 +28,7 @@ from store.model.schema import alter_schema
 from ..bindings import HiddenName
 from ..column_hints import TIME_HINT, TIME_NAMES
 from ..quoting import quote_name
-from .decoder import FaultCount, Misfit, RecordDecoder
+from .decoder import FaultCount, Misfit, RecordDecoder, add_attributes
 from .fidelity import ROUNDED, UNKNOWN_UNIT, to_text
 from .search import FieldSearch, join_path
 from .uses import Use
@@ -84,8 +88,10 @@ def describe_unknown(name: str, searches: Collection[FieldSearch]) -> str:
             sentences.append(
                 "It has no records yet. To query it before they arrive, add attributes with `timesplit topics alter`."
             )
-        if (fault := search.decoder.faults.get(("unreadable", ""))) is not None and fault.cause:
-            sentences.append(f"The value {_locate(fault)} is unreadable: {to_printable(fault.cause)}.")
+        if (fault := search.decoder.faults.get(Fault.UNREADABLE)) is not None and fault.record is not None:
+            document = search.decoder.make_sample([fault.record]).read(0)
+            if isinstance(document, Unreadable):
+                sentences.append(f"The value {_locate(fault)} is unreadable: {to_printable(document.reason)}.")
         if not search.is_exhausted:
             sentences.append("If only a few older records have it, limit _ts to their time, or declare it.")
     if name.lower() in TIME_NAMES:
@@ -201,24 +207,30 @@ def iter_fault_warnings(
 ) -> Iterator[TopicWarning]:
     """Yield a warning for each fault, unless a `reported` one about whole values already counts as many records."""
     counts = {one.problem: one.count for one in reported if one.topic == decoder.topic.name and one.attribute is None}
-    for (problem, name), fault in decoder.faults.items():
-        if (name and name not in fields) or (not name and fault.count <= counts.get(problem, 0)):
+    schema, topic = add_attributes(None, fields), decoder.topic.name
+    for key, found in decoder.faults.items():
+        (fault, name), command = split_key(key), None
+        problem, state = REPORTS[fault]
+        if found.record is None or (name not in fields if name else found.count <= counts.get(problem, 0)):
             continue
-        share, command = f"{fault.count:,} of {fault.total:,} records of topic {decoder.topic.name!r}", None
-        example = f", such as the one {_locate(fault)}" if fault.offset >= 0 else ""
-        if problem == "unreadable":
-            cause = to_printable(fault.cause or "not an object in JSON, Avro, Protobuf or line protocol")
-            message = f"All fields are null in {share}{example}, because the value is unreadable: {cause}."
-        elif problem == "multiline":
-            cause = "the value has several lines"
-            message = f"Only the first point is read from {share}{example}. Produce each line as a record."
+        if fault is Fault.MISTYPED:
+            cause, text = "it is not a finite number", Field(AttributeType.STRING, fields[name].path, is_lenient=True)
+            command = make_command(decoder, {f"{name}_text": text})
+            advice = "Read it from _value." if command is None else f"To read it as text too, run: {command}"
         else:
-            cause, field = "it is not a finite number", fields[name]
-            command = make_command(decoder, {f"{name}_text": Field(AttributeType.STRING, field.path, is_lenient=True)})
-            message = f"The field {name} is null in {share}{example}, because {cause}."
-            message += "" if command is None else f" To read it as text too, run: {command}"
-        counted = FaultCount(fault.count, fault.total, fault.partition, fault.offset, cause)
-        yield _make_warning(decoder, problem, [name] if name else [], counted, message, command)
+            cause = diagnose_fault(topic, schema, key, decoder.make_sample([found.record]), [0], has_values=True)[1]
+            cause, advice = to_printable(cause), advise(schema, key, None)
+        if fault is Fault.ENVELOPE and (path := toggle_envelope((field := fields[name]).path)) is not None:
+            has_own_payload = field.path.steps[0] == ENVELOPE_PAYLOAD and not decoder.is_enveloped.get(name, True)
+            if has_own_payload or any(one.path == path for one in fields.values()):
+                continue
+            command = make_command(decoder, {one.path.text: one for one in (field, replace(field, path=path))})
+            advice += "" if command is None else f" First run: {command}"
+        message = (
+            f"{f'The field {name}' if name else 'The value'} {state} in {found.count:,} of {found.total:,} records of"
+            f" topic {topic!r}, such as the one {_locate(found)}: {cause}. {advice}"
+        )
+        yield _make_warning(decoder, problem, [name] if name else [], replace(found, cause=cause), message, command)
 
 
 def _make_warning(

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 
 from store.decoding.connect_types import ENVELOPE_PAYLOAD, find_envelope_type, holds_decimals, parse_decimal
+from store.decoding.faults import VALUE_FAULTS
 from store.decoding.stated_types import NUMBERS, combine_types
 from store.inspection.causes import infer_field, normalize_steps
 from store.inspection.documents import as_number, as_object, is_declarable, show_value
@@ -203,6 +204,8 @@ class FieldSearch:
         self._bind(names)
         widened = set[str]()
         faults: FaultCounts = {}
+        for key in VALUE_FAULTS:  # The search for the names may have left the range.
+            self.decoder.faults.pop(key, None)
         limit, count, size_bytes = UNLIMITED if is_exhaustive else VERIFIED, 0, 0
         for batch in _read(scan, span, limit):
             count, size_bytes = count + len(batch), size_bytes + batch.nbytes

@@ -43,7 +43,7 @@ from store.query.undecoded_events import find_used_schemas
 from store.records.erasure_ledger import add_missed, make_split_name
 from store.records.erasures import Erasure
 from store.runs.ledger_pages import LEDGER_PAGES_FROM, compute_ticks_max
-from store.runs.manifest import MISTYPED_COUNTS_FROM, ManifestKey, SplitManifest
+from store.runs.manifest import FAULT_COUNTS_FROM, MISTYPED_COUNTS_FROM, ManifestKey, SplitManifest
 from store.runs.timestamp_units import MICROSECONDS_FROM
 from store.runs.writer import make_folder
 
@@ -450,6 +450,7 @@ class RunMerger:
                 f"Values would lose their attributes, because the registry schemas {lost} are not available on this"
                 " node."
             )
+        manifest = manifest if self._node.may_use(FAULT_COUNTS_FROM) else manifest.without_other_faults()
         return manifest if self._node.may_use(MISTYPED_COUNTS_FROM) else manifest.without_inspection()
 
     async def _fetch_inputs(self, job: RunMergeJob, remote: Sequence[SplitManifest], downloads: Path) -> RunMergeJob:

@@ -15,7 +15,7 @@ import msgspec
 
 from store.jobs.reseal_job import ResealJob
 from store.jobs.seal_job import MergeJob
-from store.runs.manifest import MISTYPED_COUNTS_FROM, SplitManifest
+from store.runs.manifest import FAULT_COUNTS_FROM, MISTYPED_COUNTS_FROM, SplitManifest
 from store.runs.tick_copy import TickCopy
 
 from ...errors import SealingError
@@ -176,6 +176,8 @@ class SealRunner:
                 job = await self._remote_input.add_remote(topic, job, remote, input_folder)
             manifest = await self._merge(job := adapt(job))
             await anyio.to_thread.run_sync(verify, job, manifest, limiter=self._limiter)
+            if not self._node.may_use(FAULT_COUNTS_FROM):
+                manifest = manifest.without_other_faults()
             if not self._node.may_use(MISTYPED_COUNTS_FROM):
                 manifest = manifest.without_inspection()
             self.files.add(manifest)

@@ -2,12 +2,14 @@
 
 import json
 import random
+import re
 
 import pytest
 
 from sharding.access.interfaces import Operation, Principal, Requester
 from sharding.api.topics import NewTopic
 from sharding.errors import TopicForbiddenError
+from sharding.shards.commands.splits import RaiseLogStart
 from store.decoding.schema_cache import SchemaKind, SchemaText
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.model.events import Record
@@ -87,7 +89,8 @@ async def test_keys_in_several_partitions_records_without_keys_and_real_topics(t
         assert await read(sql, text) == [(b"b", 3), (b"", 6), (b"a", 7)]
         found = await sql.query(text, (), REQUESTER)
         await found.batches.aclose()
-        assert [(one.count, one.total, one.partition, one.offset) for one in found.meta.warnings] == [(1, 9, 0, 4)]
+        assert [(one.count, one.total, one.partition, one.offset) for one in found.meta.warnings][:1] == [(1, 9, 0, 4)]
+        assert found.meta.warnings[1].count == 3
         for name in ("other.__latest", "t.__late.__latest", "t.__latest.__latest"):
             with pytest.raises(InvalidQueryError, match=name):
                 await read(sql, f'FROM "{name}"')
@@ -126,3 +129,75 @@ async def test_keys_with_different_schemas_give_a_warning_but_binary_numbers_do_
             found = await sql.query(f'SELECT n FROM "{name}.__latest"', (), REQUESTER)
             await found.batches.aclose()
             assert ["different schemas" in one.message for one in found.meta.warnings] == [True] * warning_count, name
+
+
+async def list_warnings(sql, table):
+    found = await sql.query(f"SELECT count(*) FROM {table}", (), REQUESTER)
+    await found.batches.aclose()
+    assert all(one.affects_result for one in found.meta.warnings)
+    return found.meta.warnings
+
+
+async def test_conflicting_keys_are_counted_until_they_are_rewritten_or_deleted(tmp_path):
+    enveloped = b'{"schema":null,"payload":{"id":7}}'
+    topics = [
+        ([b'{"id": 7}', b'{"id":7}', b'{"id" :7}', b'{"id":8}'], 1),
+        ([b'{"a":1,"b":2}', b'{"b":2,"a":1}'], 1),
+        ([b'{"id":7}', enveloped], 1),
+        ([b'{"id":7}', b'{"id":"7"}'], 1),
+        (['"é"'.encode(), b'"\\u00e9"'], 1),
+        ([b"a", b'"a"', b"b", b'"b"'], 2),
+        ([b'{"id": 7}', b'{"id":8}', b'{"other":7}', b"{", b"{}", b"[]", b"", b"\0\1\2\3\4\5"], 0),
+    ]
+    async with time_node(tmp_path, FakeClock(START_MS)) as node, run_sql_service(node, tmp_path) as sql:
+        for number, (keys, count) in enumerate(topics):
+            await node.create(f"t{number}")
+            await produce(node, f"t{number}", 0, [(0, key, 1) for key in keys * 2])
+            assert [one.count for one in await list_warnings(sql, f"t{number}.__latest")] == [count][:count], keys
+
+        node.services.schemas.registered.add(1, SchemaKind.AVRO, SchemaText('"int"'))
+        topic, frame = await node.create("avro"), b"\0\0\0\0\1"
+        records = [
+            Record(0, START_MS, frame + b"\2", b"{}"),
+            Record(1, START_MS, b"\2", None, [("__key_schema_id", frame)]),
+        ]
+        await append_with_retry(lambda: node.node.partitions.get(topic, 0), records, node.clock.now_ms)
+        assert [(one.count, one.offset) for one in await list_warnings(sql, "avro.__latest")] == [(1, 0)]
+
+        await node.create("t")
+        await produce(node, "t", 0, [(1, b"a", 1), (1, b"b", 1), (2, b"b", None)])
+        await produce(node, "t", 1, [(2, b"a", None)])
+        [warning] = await list_warnings(sql, "t.__latest")
+        assert (warning.count, warning.partition, warning.offset) == (1, 0, 0)
+        await produce(node, "t", 0, [(3, b"a", None)])
+        assert await list_warnings(sql, "t.__latest") == []
+
+        await node.create("new", cleanup_policy="compact", view_enabled="false")
+        rows = await read(sql, "SELECT _key, n FROM t0.__latest ORDER BY _offset")
+        await produce(node, "new", 0, [(0, json.dumps(json.loads(key)).encode(), n) for key, n in rows])
+        assert await list_warnings(sql, "new.__latest") == []
+        assert await read(sql, "SELECT count(*) FROM new.__latest") == [(2,)]
+
+
+async def test_expired_records_are_reported_unless_the_statement_needs_only_later_ones(tmp_path):
+    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
+        stream = await node.create("t")
+        plain = await node.node.topic_admin.create_topic(NewTopic(name="plain", partitions=1))
+        for ms in (0, 5_000):
+            for name in ("t", "plain"):
+                await produce(node, name, 0, [(ms, b"%d" % ms, 1)])
+            await node.seal(stream)
+        for topic in (stream, plain):
+            assert await list_warnings(sql, f"{topic.name}.__latest") == []
+            opened = node.node.streams.get(topic.name)
+            shard, _ = opened._topics.shard_and_chain(opened._local.topic, 0)
+            await shard.submit(RaiseLogStart(topic.topic_id.bytes, 0, 1))
+        assert await list_warnings(sql, "t.__latest") == []
+        await node.node.shard_access.drop_runs(stream.topic_id, 1 << 20)
+        for topic in (stream, plain):
+            [warning] = await list_warnings(sql, f"{topic.name}.__latest")
+            recent = f"{topic.name}.__latest WHERE " + re.search(r"_ts >= '.*?'", warning.message)[0]
+            assert await list_warnings(sql, recent) == []
+            assert await read(sql, f"SELECT _key FROM {recent}") == [(b"5000",)]
+            await node.node.partitions.get(topic, 0).raise_log_start(2)
+            assert await list_warnings(sql, f"{topic.name}.__latest") == []

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from store.decoding.faults import DROP_CODES, Fault
 from store.decoding.json_fields import JsonFieldReader
 from store.model.byte_spans import make_spans
 from store.model.field_paths import FieldPath
@@ -248,3 +249,21 @@ def test_the_reader_finds_what_the_path_finds(chosen, document, indent):
         expected.append(None if found is None else json.dumps(found, separators=(",", ":")))
         expected.append(found if found is None or isinstance(found, int) else MISTYPED)
     assert read(fields, json.dumps(document, indent=indent)) == ([expected], 0)
+
+
+@pytest.mark.parametrize(
+    ("path", "fault", "values"),
+    [
+        ("a", Fault.UNREADABLE, [b"", b"7", b'{"a":1}{"a":1}', b"[INFO]"]),
+        ("a.b", Fault.PARENT, [b'{"a":[{"b":1}]}', b'{"a":"x"}', b'{"a":0}', b"[1]", b'{"a":{"b":1},"a":false}']),
+        ("a[0]", Fault.PARENT, [b'{"a":{"b":1}}']),
+        ("a.b", None, [None, b"{}", b"[]", b'{"a":null}', b'{"a":[ ]}', b'{"a":""}', b'{"a":1,"a.b":null}']),
+        ("a", Fault.ENVELOPE, [b'{"schema":{},"payload":{"a":1}}', b'{"payload":{"a":1},"schema":null}']),
+        ("a", None, [b'{"payload":{"a":1}}', b'{"schema":"v1","payload":{"a":1}}', b'{"schema":null,"payload":null}']),
+        ("payload.a", Fault.ENVELOPE, [b'{"a":1}']),
+        ("payload.a", None, [b'{"a":1,"payload":{}}', b'{"a":null}', b'{"a":1,"payload":null}']),
+    ],
+)
+def test_a_field_that_its_path_cannot_reach_has_a_drop_code(path, fault, values):
+    drops = JsonFieldReader([field("long", path)]).read(make_spans(values)).drops
+    assert [one.tolist() for one in drops.values()] == ([] if fault is None else [[DROP_CODES[fault]] * len(values)])

@@ -6,6 +6,7 @@ import pytest
 
 from store.decoding.attributes import AttributeDecoder
 from store.decoding.event_times import EventTimeReader
+from store.decoding.faults import Fault
 from store.decoding.line_protocol import BAD_LINES_MAX, convert_points, explain_value, split_points, try_convert_point
 from store.decoding.python_line_protocol import KEY_BYTES_MAX, MEMBERS_MAX
 from store.model.byte_spans import make_spans
@@ -113,7 +114,7 @@ def test_attributes_are_read_from_points_and_from_json():
     found = AttributeDecoder(schema).decode_records([make_spans(values)], [make_spans([b"k"] * 6)], None)
     assert found.columns["twice"].values[~found.columns["twice"].is_null].tolist() == [2.0, 4.0, 6.0]
     assert found.columns["key"].is_null is None
-    assert (found.not_json_count, found.multiline_rows) == (2, [4])
+    assert (found.not_json_count, found.faults[Fault.MULTILINE].nonzero()[0].tolist()) == (2, [4])
     assert found.is_mistyped["n"].tolist() == [False] * 5 + [True]
     assert decode_values(AttributeDecoder(schema.with_lines(is_read=False)), values)[1] == 5
 

@@ -77,7 +77,8 @@ def test_a_warning_has_the_share_an_example_and_the_computed_columns():
         ({"x": "long from before.x"}, [{"before": {"x": 1}}, *[{"before": None, "after": {"x": 1}}] * 3]),
         ({"x": "timestamp"}, [{"x": 5}, {"x": T}, {"x": -T}]),
         ({"x": "timestamp"}, [{"x": "1970-02-01T00:00:00Z"}]),
-        ({"x": "timestamp"}, [{"x": T // 1000}, *[{"x": T}] * 30]),
+        ({"x": "timestamp"}, [{"x": 31 * 86_400_000}]),
+        ({"x": "long"}, [None] * 20),
     ],
 )
 def test_optional_fields_tombstones_and_plausible_times_give_no_warning(declared, values):
