@@ -312,7 +312,7 @@ class _Binder:
         if "source" in node:
             inner = self._bind_from(get_node(node, "source"), left._replace(query=relation))
             self.binding.whole_rows += [(node, one) for one in inner.items]
-            scope = scope._replace(items=[*inner.items, Source(node, "", relation, relation)])
+            scope = scope._replace(query=relation, items=[*inner.items, Source(node, "", relation, relation)])
         self._bind_expressions([one for name, one in node.items() if name != "source"], scope)
         if rows := cast("list[list[Json]]", node.get("values")):
             return Relation(node, [Column(f"col{number}") for number in range(len(rows[0]))])

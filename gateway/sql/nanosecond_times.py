@@ -87,16 +87,16 @@ def _find_times(uses: list[Json], draft: Draft) -> dict[int, bool]:
         for name, own in draft.list_tables().items()
     }
     compared = {id(one): "VARCHAR" for use in uses if not _is_choice(use) for one in list_alike(use)}
-    types = draft.find_types(computed, compared, zoned)
-    computed = [one for one in computed if types.get(id(one)) == _ZONED]
-    times |= dict.fromkeys(map(id, computed), False)
+    if types := draft.find_types(computed, compared, zoned):
+        computed = [one for one in computed if types.get(id(one)) == _ZONED]
+        times |= dict.fromkeys(map(id, computed), False)
     planned = None
     for _ in range(PLANS_MAX):
         choices = [own for own in map(list_alike, filter(_is_choice, uses)) if any(times.get(id(one)) for one in own)]
         casts = dict.fromkeys(times, _ZONED) | compared | {id(one): _PRECISE for own in choices for one in own}
         if casts == planned:
             break
-        times |= {number: kind == _PRECISE for number, kind in draft.find_types(computed, casts).items()}
+        times |= {number: True for number, kind in draft.find_types(computed, casts).items() if kind == _PRECISE}
         planned = casts
     return times
 

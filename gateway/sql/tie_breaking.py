@@ -18,12 +18,12 @@ from .bindings import Binding, Column, Join, Relation, Source
 from .constant_times import get_arguments
 from .draft import Draft
 from .expressions import (
+    AGGREGATE_FUNCTIONS,
     NAMING_FUNCTIONS,
     get_call_orders,
     get_function,
     get_string,
     has_star,
-    is_aggregate,
     is_constant,
     is_grouped,
     iter_expressions,
@@ -132,7 +132,7 @@ class _Orderer:
         """Return the event time of the first source that has a topic's rows in no order of its own, or nothing."""
 
         def find(query: Relation) -> list[Json]:
-            return [] if any(map(is_aggregate, query.expressions)) else self._find_time(query.sources)
+            return [] if _aggregates(query) else self._find_time(query.sources)
 
         for source in sources:
             queries = _list_operands(source.relation)
@@ -305,10 +305,14 @@ class _Orderer:
 def _list_calls(select: Relation) -> list[Json]:
     """Return the calls that may get an order. In a grouped SELECT, windows see the groups instead of a topic's rows."""
     calls = [one for one in select.expressions if one["class"] in {"FUNCTION", "WINDOW"}]
+    sees_rows = not is_grouped(select.node) and not _aggregates(select)
     named = {*map(id, walk([*filter(_is_named_after_arguments, calls)]))}
-    return [
-        one for one in calls if id(one) not in named and (one["class"] == "FUNCTION" or not is_grouped(select.node))
-    ]
+    return [one for one in calls if id(one) not in named and (one["class"] == "FUNCTION" or sees_rows)]
+
+
+def _aggregates(select: Relation) -> bool:
+    names = (get_text(one, "function_name") for one in select.expressions if one["class"] == "FUNCTION")
+    return not AGGREGATE_FUNCTIONS.isdisjoint(map(fold_name, names))
 
 
 def _list_operands(query: Relation) -> list[Relation]:

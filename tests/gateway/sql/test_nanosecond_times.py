@@ -59,6 +59,8 @@ async def test_nanoseconds_give_the_results_of_the_event_time(tmp_path):
             assert sort_rows(list_rows(found)) == sort_rows(list_rows(expected)), text
             assert (await sql.plan(text.format("sent"), parameters, REQUESTER)).schema == found.schema, text
 
+        text = f"SELECT count(*) FROM t WHERE coalesce(sent, TIMESTAMP_NS '2000-01-01') > {NOON}"
+        assert list_rows(await run_query(sql, text)) == [(6,)]
         text = "SELECT due, date_trunc('day', due), epoch_ns(due) FROM t WHERE due = ?"
         found = await run_query(sql, text, ["2026-01-05T02:00:00.000000007+01:00"])
         assert found.column_names == ["due", "date_trunc('day', due)", "epoch_ns(due)"]

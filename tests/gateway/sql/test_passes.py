@@ -29,6 +29,9 @@ HEADERS = {
     "_headers->>'s' FROM (SELECT _value _headers FROM t)": "a",
 }
 ENDS = {
+    "first(sum(n)) OVER (), last(n.max()) OVER () FROM t": (45, 9),
+    "count(*), max(x) FROM t PIVOT (first(n) FOR _partition IN (0))": (10, None),
+    "min(a), max(a) FROM (SELECT first(n) OVER (ROWS CURRENT ROW EXCLUDE NO OTHERS) AS a FROM t)": (0, 9),
     "first(n), last(n) FROM t": (0, 9),
     "first(n + 0), last(n) FILTER (n < 8) FROM t GROUP BY _ts::DATE": (0, 7),
     "first(m), m.last() FROM (FROM (SELECT n * 2 AS m FROM t))": (0, 18),
