@@ -56,10 +56,8 @@ from store.errors import InvalidQueryError, UnreliableResultError
 from store.inspection.proposal import Proposal
 from store.model.queries import AggregateQuery, EventsQuery
 
-from .assembly.cep_queries import make_history_processes
 from .assembly.copy_detection import warn_if_copied
 from .assembly.environment import Environment, wall_ms
-from .assembly.sql import make_sql_service
 from .assembly.wiring import NodeAssembly, open_directory, wire_node
 from .config.container import fit_settings_to_container, guard_workers
 from .config.memory import fit_settings_to_memory, read_memory_limit
@@ -341,8 +339,6 @@ class _Core:
 
     async def close(self) -> None:
         """Stop the node. Raises RecordsLostError if buffered records could not be committed."""
-        await self.views.scheduler.close()
-        self.sql_service.close()
         before = self.node.buffers.state().lost_records
         try:
             await self.assembly.close()
@@ -393,9 +389,7 @@ async def _start_core(settings: Settings) -> _Core:
             ) from error
         raise
     inserts = Inserts(assembly.node, now_ms=wall_ms, limiter=anyio.CapacityLimiter(1))
-    sql = make_sql_service(settings, assembly, make_history_processes(settings))
-    views = MaterializedViews(assembly.node, sql, now_ms=wall_ms, is_embedded=True)
-    views.scheduler.start()
+    _, sql, views = assembly.start_queries()
     return _Core(assembly, inserts, sql, views, failures, settings.strict_queries)
 
 

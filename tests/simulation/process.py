@@ -10,8 +10,8 @@ import logging
 import shutil
 import tempfile
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, suppress
-from dataclasses import asdict, dataclass, field, fields, replace
+from contextlib import suppress
+from dataclasses import asdict, dataclass, fields, replace
 from enum import Enum
 from functools import partial
 from pathlib import Path
@@ -119,8 +119,6 @@ class Incarnation:
     assembly: NodeAssembly | None = None
     kafka: KafkaServer | None = None
     has_failed: bool = False
-    # Closes the services of `on_started` before the node.
-    services: AsyncExitStack = field(default_factory=AsyncExitStack)
 
 
 class WatchedMachine:
@@ -468,7 +466,6 @@ class NodeProcess:
         kafka, incarnation.kafka = incarnation.kafka, None
         if kafka is not None:
             await kafka.close(1_000)
-        await incarnation.services.aclose()
         await incarnation.assembly.close()
 
     async def _find_cluster(self, incarnation: Incarnation) -> tuple[FakeDataDirectory, Peering | None]:

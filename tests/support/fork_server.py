@@ -47,7 +47,6 @@ PRELOADED = {
         "timesplit.server.http",
         "timesplit.server.security",
         "timesplit.assembly.sql",
-        "timesplit.assembly.cep_queries",
         "anyio._backends._asyncio",
         "uvloop",
         "raft.syncobj.core",

@@ -12,13 +12,11 @@ from gateway.authentication.login_throttle import LoginThrottle
 from gateway.authentication.request_auth import AuthServices
 from gateway.authentication.tls import ReloadingTls
 from gateway.http.listen_socket import listen
-from gateway.materialized.service import MaterializedViews
 from gateway.postgres.connection import ConnectionServices
 from gateway.postgres.listener import PostgresListener
 from gateway.postgres.login import PostgresAuthenticator
 from gateway.postgres.metrics import PostgresMetrics
 from gateway.postgres.settings import PostgresSettings
-from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.service import SqlService
 from gateway.throttle import Throttle
 from sharding.access.interfaces import CLUSTER_NAME, WILDCARD, AccessApi, Mechanism, Operation, ResourceType
@@ -26,6 +24,7 @@ from sharding.access.users import ITERATIONS_MIN, derive_credential
 from tests.sharding.access.samples import acl
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import TimeNode, time_node
+from timesplit.assembly.sql import wire_queries
 
 
 @dataclass
@@ -78,11 +77,11 @@ async def postgres_listener(
     audit_lines: list[str] = []
     logins = logins or AuthServices(throttle=LoginThrottle(first_delay_ms=0), audit=AuditLog(audit_lines.append))
     async with time_node(folder, FakeClock()) as node:
-        access, sql = node.node.access, SqlService(node.node, SqlEngine(folder / "topics", SqlSettings()))
+        access, (_, sql, views) = node.node.access, wire_queries(node.instance.assembly.settings, node.node)
         metrics, quotas = PostgresMetrics(), Throttle(access, logins.now_ms)
         services = ConnectionServices(
             sql=sql,
-            views=MaterializedViews(node.node, sql, now_ms=node.node.now_ms),
+            views=views,
             access=access,
             audit=logins.audit,
             quotas=quotas,

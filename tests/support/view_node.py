@@ -6,11 +6,8 @@ from contextlib import asynccontextmanager
 
 import pyarrow as pa
 
-from gateway.materialized.service import MaterializedViews
 from gateway.materialized.statements import parse_view_statement
 from gateway.materialized.step import Step, StepContext
-from gateway.sql.engine import SqlEngine, SqlSettings
-from gateway.sql.service import SqlService
 from sharding.access.interfaces import ANONYMOUS, Requester
 from sharding.access.principals import parse_principal
 from sharding.api.topics import NewTopic
@@ -19,6 +16,8 @@ from store.model.schema import Schema
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
 from tests.support.time_node import time_node
+from timesplit.assembly.sql import wire_queries
+from timesplit.config.settings import Settings
 
 START_MS = 1_699_920_000_000  # midnight before the fake clock
 ANYONE = Requester(ANONYMOUS, "127.0.0.1")
@@ -29,9 +28,9 @@ SUMS = "SELECT time_bucket(INTERVAL 1 second, _ts) AS began, sum(n) AS n FROM t 
 class ViewNode:
     """Times are in milliseconds after `START_MS`. `views.scheduler.start()` makes the steps automatic."""
 
-    def __init__(self, node, sql, time=None):
-        self.node, self.sql, self.time = node, sql, time
-        self.views = MaterializedViews(node, sql, now_ms=node.now_ms)
+    def __init__(self, node, queries, time=None):
+        self.node, self.sql, self.time = node, queries.sql, time
+        self.views = queries.views
 
     async def create_source(self, name="t", attributes=ATTRIBUTES, partitions=2, configs=None):
         configs = {"lateness.ms": str(TIMESTAMP_MS_MAX), **(configs or {})}
@@ -99,13 +98,11 @@ class ViewNode:
 
 @asynccontextmanager
 async def serve_views(node, folder, time=None):
-    sql = SqlService(node, SqlEngine(folder / "topics", SqlSettings()))
-    served = ViewNode(node, sql, time)
+    queries = wire_queries(Settings(data=str(folder)), node)
     try:
-        yield served
+        yield ViewNode(node, queries, time)
     finally:
-        await served.views.scheduler.close()
-        sql.close()
+        await queries.close()
 
 
 @asynccontextmanager

@@ -23,6 +23,7 @@ from .uplink.node_uplink import NodeUplink
 
 P = ParamSpec("P")
 T = TypeVar("T")
+SPILL_NAME = "sql-spill"
 
 
 def wall_ms() -> int:

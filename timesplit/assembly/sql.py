@@ -1,12 +1,13 @@
-"""Wiring of the SQL service, for both the server and the embedded database."""
+"""Wiring of SQL, of materialized views, and of the worker processes for patterns and windows."""
 
 from functools import partial
 from pathlib import Path
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import anyio.to_thread
 
-from gateway.history.worker_pool import HistoryWorkerPool
+from gateway.history.worker_pool import HistorySettings, HistoryWorkerPool
+from gateway.materialized.service import MaterializedViews
 from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.service import SqlService
 from gateway.sql.spill import SpillArea
@@ -14,13 +15,43 @@ from sharding.node import Node
 from store.records.erasure_ledger import LEDGER_MIN_FORMAT
 
 from ..config.settings import SQL_BYTES_MIN, Settings
-from .wiring import SPILL_NAME, NodeAssembly
+from .environment import SPILL_NAME
 
 NODE_SHARE: Final = 4
 """SQL may use at most the node's memory limit divided by this number."""
 
 
-def make_sql_service(settings: Settings, assembly: NodeAssembly, processes: HistoryWorkerPool) -> SqlService:
+class QueryServices(NamedTuple):
+    processes: HistoryWorkerPool
+    sql: SqlService
+    views: MaterializedViews
+
+    async def close(self) -> None:
+        await self.views.scheduler.close()
+        self.sql.close()
+
+
+def wire_queries(settings: Settings, node: Node, *, is_embedded: bool = False) -> QueryServices:
+    """Assemble the services without starting the scheduler."""
+    processes = _make_history_processes(settings)
+    sql = _make_sql_service(settings, node, processes)
+    return QueryServices(processes, sql, MaterializedViews(node, sql, now_ms=node.now_ms, is_embedded=is_embedded))
+
+
+def _make_history_processes(settings: Settings) -> HistoryWorkerPool:
+    bytes_max = settings.query_memory_bytes
+    if settings.memory_bytes_max:
+        bytes_max = max(min(bytes_max, settings.memory_bytes_max // NODE_SHARE), SQL_BYTES_MIN)
+    return HistoryWorkerPool(
+        HistorySettings(
+            memory_bytes=bytes_max,
+            queries_max=settings.query_threads,
+            seconds_max=settings.query_deadline_ms / 1_000,
+        )
+    )
+
+
+def _make_sql_service(settings: Settings, node: Node, processes: HistoryWorkerPool) -> SqlService:
     bytes_max = settings.sql_memory_bytes
     if settings.memory_bytes_max:
         bytes_max = max(min(bytes_max, settings.memory_bytes_max // NODE_SHARE), SQL_BYTES_MIN)
@@ -30,7 +61,7 @@ def make_sql_service(settings: Settings, assembly: NodeAssembly, processes: Hist
         statements_max=settings.query_threads,
         seconds_max=settings.sql_deadline_ms / 1_000,
     )
-    node, data = assembly.node, Path(settings.data).absolute()
+    data = Path(settings.data).absolute()
     spill = SpillArea(data / SPILL_NAME, partial(_measure_room, node), partial(_read_erasure_mark, node))
     engine = SqlEngine(data / "topics", sql_settings, spill)
     node.erasures.eraser.spilled_rows.on_search.subscribe(partial(_list_ledger_numbers, node, engine))

@@ -9,6 +9,7 @@ directory and the host.
 import shutil
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import anyio.to_thread
 
@@ -51,10 +52,13 @@ from ..config.memory import inflation_bytes_max
 from ..config.settings import Settings, host_label
 from ..errors import DataDirectoryError
 from . import struct_types
-from .environment import Environment
+from .environment import SPILL_NAME, Environment
 from .peering import Peering
 from .remote import make_remote_settings
 from .uplink.node_uplink import NodeUplink
+
+if TYPE_CHECKING:
+    from .sql import QueryServices
 
 # A shard's segment and in-flight sizes are limited to this fraction of the disk, so that even many shards together stay
 # within the disk reserve.
@@ -62,7 +66,6 @@ SHARD_SHARE = 64
 SHARD_BYTES_MIN = 2 << 20
 # Longer than the interval between the read barriers of a follower that serves consumers (`follower_partition`).
 COMMIT_NOTICE_MS = 5_000
-SPILL_NAME = "sql-spill"
 
 
 @dataclass(slots=True)
@@ -74,7 +77,10 @@ class NodeAssembly:
     node: Node
     registry: RegistryService
     uplink: NodeUplink
+    settings: Settings
     peering: Peering | None = None
+    is_embedded: bool = False
+    queries: "QueryServices | None" = None
 
     async def start(self) -> None:
         """Start the peer connections, if any, and the node. Raises: DataDirectoryError."""
@@ -87,9 +93,22 @@ class NodeAssembly:
         if self.peering is not None and not self.node.is_read_only:
             self.peering.follow_catalog(self.node)
 
+    def start_queries(self, node: Node | None = None) -> "QueryServices":
+        """Start SQL and the scheduler of materialized views, for the started node or for a wrapper of it.
+
+        This is a separate step, so that a server can serve Kafka while it imports them.
+        """
+        from .sql import wire_queries
+
+        self.queries = wire_queries(self.settings, node or self.node, is_embedded=self.is_embedded)
+        self.queries.views.scheduler.start()
+        return self.queries
+
     async def close(self) -> None:
         """Commit buffered records, save checkpoints, transfer leadership, close files and unlock the directory."""
         try:
+            if self.queries is not None:
+                await self.queries.close()
             await self.node.close()
         finally:
             self.registry.close()
@@ -127,7 +146,7 @@ def wire_node(settings: Settings, environment: Environment) -> NodeAssembly:
     host = _make_host(settings, environment)
     node = Node(core, host, parts, clock=environment.raft.clock, random=random, logger=logger)
     registry = RegistryService(node, schemas_log, checks, is_enabled=not settings.schema_registry_url, random=random)
-    return NodeAssembly(environment.directory, host, node, registry, uplink, peering)
+    return NodeAssembly(environment.directory, host, node, registry, uplink, settings, peering, environment.is_embedded)
 
 
 def _make_host(settings: Settings, environment: Environment) -> RaftHost | ReadOnlyHost:

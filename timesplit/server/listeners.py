@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from gateway.http.server import HttpServer
     from gateway.kafka.offsets_topic import OffsetsTopic
     from gateway.kafka.server import KafkaServer
-    from gateway.materialized.service import MaterializedViews
     from gateway.postgres.listener import PostgresListener
     from sharding.services.consumer_lag import ConsumerLagTracker
 
@@ -77,7 +76,6 @@ class Listeners:
         self._kafka: KafkaServer | None = None
         self._offsets: OffsetsTopic | None = None
         self._lag_tracker: ConsumerLagTracker | None = None
-        self._views: MaterializedViews | None = None
         self._socket: socket.socket | None = None
         self._http: HttpServer | None = None
         self._reservation: socket.socket | None = None
@@ -192,8 +190,6 @@ class Listeners:
             await self._startup_task
         servers = (self._postgres, self._flight, self._http)
         await asyncio.gather(*(server.close() for server in servers if server is not None))
-        if self._views is not None:
-            await self._views.scheduler.close()
         if self._lag_tracker is not None:
             await self._lag_tracker.close()
         for one in (self._postgres_socket, self._reservation, self._socket):
@@ -222,21 +218,15 @@ class Listeners:
         await _import_in_thread("http")
         from gateway.flight.metrics import FlightMetrics
         from gateway.history.service import CepQueryService
-        from gateway.materialized.service import MaterializedViews
         from gateway.postgres.metrics import PostgresMetrics
 
-        from ..assembly.cep_queries import make_history_processes
-        from ..assembly.sql import make_sql_service
         from .http import get_login_parts, wire_http, wire_lag_tracker
 
         struct_types.prepare_decoders()
         assert self._socket is not None, "the HTTP socket must already be bound"
-        if self._tracing is not None:
-            assembly = replace(assembly, node=self._tracing.wrap_node(assembly.node))
-        processes = make_history_processes(self._settings)
-        logins, sql = get_login_parts(kafka, security), make_sql_service(self._settings, assembly, processes)
-        self._views = MaterializedViews(assembly.node, sql, now_ms=assembly.node.now_ms)
-        self._views.scheduler.start()
+        node = assembly.node if self._tracing is None else self._tracing.wrap_node(assembly.node)
+        processes, sql, views = assembly.start_queries(node)
+        assembly, logins = replace(assembly, node=node), get_login_parts(kafka, security)
         flight_metrics, postgres_metrics = FlightMetrics(), PostgresMetrics()
         self._lag_tracker = wire_lag_tracker(assembly)
         await self._lag_tracker.start()
@@ -247,7 +237,7 @@ class Listeners:
             security=security,
             logins=logins,
             sql=sql,
-            views=self._views,
+            views=views,
             history=CepQueryService(assembly.node, processes),
             lag_tracker=self._lag_tracker,
             flight=flight_metrics,
@@ -277,7 +267,7 @@ class Listeners:
                 self._settings,
                 assembly.node.access,
                 sql=sql,
-                views=self._views,
+                views=views,
                 logins=logins,
                 tls=security.tls,
                 metrics=postgres_metrics,

@@ -13,15 +13,12 @@ from psycopg.pq import TransactionStatus
 
 from gateway.authentication.request_auth import AuthServices
 from gateway.http.listen_socket import listen
-from gateway.materialized.service import MaterializedViews
 from gateway.postgres.connection import ConnectionServices
 from gateway.postgres.listener import PostgresListener
 from gateway.postgres.login import PostgresAuthenticator
 from gateway.postgres.metrics import PostgresMetrics
 from gateway.postgres.portals import PORTALS_MAX
 from gateway.postgres.settings import PostgresSettings
-from gateway.sql.engine import SqlEngine, SqlSettings
-from gateway.sql.service import SqlService
 from gateway.throttle import Throttle
 from sharding.access.interfaces import Operation
 from sharding.api.topics import NewTopic
@@ -30,6 +27,8 @@ from tests.sharding.access.samples import acl
 from tests.support.polling import until_true
 from tests.support.postgres_listener import postgres_listener
 from tests.support.query_cluster import SCHEMA, query_cluster
+from timesplit.assembly.sql import wire_queries
+from timesplit.config.settings import Settings
 
 ENDLESS = "SELECT sum(hash(i)) FROM range(1000000000000) AS t(i)"
 MANY = "SELECT i FROM range(1000000) AS t(i)"
@@ -253,10 +252,10 @@ async def test_a_node_without_a_replica_serves_the_topic(tmp_path):
         await nodes.write("t", 50, 1_000, 9_000)
         node, logins = nodes.running[1].node, AuthServices()
         assert node.node_id == 2
-        sql = SqlService(node, SqlEngine(tmp_path / "sql", SqlSettings()))
+        _, sql, views = wire_queries(Settings(data=str(tmp_path / "sql")), node)
         services = ConnectionServices(
             sql=sql,
-            views=MaterializedViews(node, sql, now_ms=node.now_ms),
+            views=views,
             access=node.access,
             audit=logins.audit,
             quotas=Throttle(node.access, logins.now_ms),

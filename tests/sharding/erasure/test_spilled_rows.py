@@ -1,7 +1,6 @@
 """An erasure waits for older SQL statements and their spilled rows, also on a node without a replica of the topic."""
 
 from contextlib import closing
-from types import SimpleNamespace
 
 import pytest
 
@@ -15,7 +14,7 @@ from store.records.erasures import SALT_BYTES, Erasure
 from tests.sharding.erasure.test_erasures import KEY
 from tests.sharding.erasure.test_erasures_on_nodes import ErasingNodes, describe_erasure
 from tests.sharding.erasure.test_former_replicas import shard_of, wait_for_erasure
-from timesplit.assembly.sql import make_sql_service
+from timesplit.assembly.sql import wire_queries
 from timesplit.config.settings import Settings
 
 
@@ -49,7 +48,7 @@ async def test_an_erasure_waits_for_older_statements_on_its_topic_and_then_for_t
         (replica,) = shard_of(cluster, topic).replicas
         other = cluster.node(3 - replica)
         await cluster.until(lambda: all(cluster.node(one).catalog.format >= 8 for one in (1, 2)))
-        engine = make_sql_service(Settings(data=tmp_path), SimpleNamespace(node=other), None)._engine
+        engine = wire_queries(Settings(data=tmp_path), other).sql._engine
         # The files of a worker that was killed stay until it has exited.
         guard, file = SpillGuard(engine.spill), engine.spill.folder / "0" / "duckdb_temp_block-1.block"
         engine._process = guard

@@ -16,7 +16,6 @@ import gateway.materialized.runner  # noqa: F401 - the simulator must know all m
 from gateway.history.worker_session import QuerySession
 from gateway.materialized.service import MaterializedViews
 from gateway.sql.databases import _open
-from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.errors import DuckDbError, SqlFault
 from gateway.sql.process import RowSource, SqlConnection
 from gateway.sql.service import SqlService
@@ -91,6 +90,8 @@ class InlineMatcherPool:
 
     def release(self, _matcher: InlineMatcher, *, is_reusable: bool) -> None: ...
 
+    def close(self) -> None: ...
+
 
 class ViewServices:
     """Starts the services whenever a node starts. `by_node` has the latest ones of each node id."""
@@ -115,13 +116,12 @@ class ViewServices:
         with (
             _open([self._folder], {"threads": 1}, None) as database,
             patch("gateway.sql.execution.SqlConnection", partial(InlineConnection, database)),
+            patch("timesplit.assembly.sql.HistoryWorkerPool", lambda _: InlineMatcherPool()),
             patch.object(SqlService, "query", query_slowly),
         ):
             yield
 
     async def _start(self, process: NodeProcess, node: Node) -> None:
-        sql = SqlService(node, SqlEngine(self._folder, SqlSettings()), InlineMatcherPool())
-        views = self.by_node[process.node_id] = MaterializedViews(node, sql, now_ms=process.wall_ms)
+        _, sql, views = process.incarnation.assembly.start_queries()
+        self.by_node[process.node_id] = views
         await listen_for_http(self._cluster.sockets, process, node, sql_service=sql, views=views)
-        views.scheduler.start()
-        process.incarnation.services.push_async_callback(views.scheduler.close)

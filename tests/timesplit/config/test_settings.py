@@ -30,7 +30,6 @@ WIRING = (
     "server/kafka",
     "config/kafka_listeners",
     "server/http",
-    "assembly/cep_queries",
     "assembly/sql",
     "server/listeners",
     "server/lifecycle",
