@@ -63,5 +63,5 @@ def _children(node: Json, scope: CteScope) -> Iterator[tuple[object, CteScope]]:
     for field, child in node.items():
         if field == "right" and node.get("type") == "RECURSIVE_CTE_NODE":
             yield child, CteScope({fold_name(get_text(node, "cte_name")): 0}, 1, scope, is_recursive_term=True)
-        elif field != "cte_map" and isinstance(child, dict | list):
+        elif field != "cte_map" and isinstance(child, (dict, list)):
             yield cast("object", child), scope

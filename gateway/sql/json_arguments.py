@@ -61,8 +61,9 @@ def decode_json_arguments(tree: Json, format_name: Callable[[Json], str]) -> boo
     Result columns keep their original names, which `format_name` supplies.
     """
     all_nodes = [*walk(tree)]
-    skipped = {id(one) for node in all_nodes for one in (*_lambda_arguments(node), *_path_steps(node))}
-    affected = [node for node in all_nodes if id(node) not in skipped and (_receiver(node) or any(_documents(node)))]
+    calls = [node for node in all_nodes if node.get("class") in {"CAST", "FUNCTION", "LAMBDA", "STAR"}]
+    skipped = {id(one) for node in calls for one in (*_lambda_arguments(node), *_path_steps(node))}
+    affected = [node for node in calls if id(node) not in skipped and (_receiver(node) or any(_documents(node)))]
     if not affected:
         return False
     affected_ids = set(map(id, affected))

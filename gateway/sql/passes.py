@@ -54,7 +54,11 @@ def run_passes(draft: Draft) -> None:
     """Raises: InvalidQueryError."""
     items = [item for one in draft.binding.selects for item in get_nodes(one.node, "select_list")]
     # An alias would rename every column that a star expands to, and a materialized view must name its own.
-    items = [one for one in items if "alias" not in one and not has_star(one) and draft.purpose is not Purpose.DEFINE]
+    items = [
+        one
+        for one in items
+        if {"alias", "column_names"}.isdisjoint(one) and not has_star(one) and draft.purpose is not Purpose.DEFINE
+    ]
     unnamed = [(one, json.dumps(one)) for one in items]
     for run, purposes in PASSES:
         if draft.purpose in purposes and run(draft):

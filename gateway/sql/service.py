@@ -330,7 +330,7 @@ class SqlService:
     ) -> list[TopicWarning]:
         if not names or request.purpose not in Purpose.RUN | Purpose.DEFINE:
             return []
-        return await self._hidden.check(names, snapshots, spans, request.inputs.now_us or 0, request.executor.ticket)
+        return await self._hidden.check(names, snapshots, spans, request.inputs.now_us or 0, request.executor)
 
     async def _open(self, analyzed: AnalyzedStatement, request: _Request) -> _OpenStatement:
         """Authorize a statement, take the snapshots that its purpose needs, and resolve its undeclared fields."""

@@ -124,15 +124,16 @@ def analyze_statement(
     tree = _validate_tree(json.loads(parse(query)), query)
     tables: dict[str, str] = {}
     is_changed, paths, is_latest = is_postgres and rewrite_statement(tree), set[Path](), dict[str, bool]()
-    for node in walk(tree):
-        is_changed |= _rewrite_show(node)
-    all_nodes = [*walk(tree)]
-    for node in all_nodes:
+    all_nodes: list[Json] = []
+    for node in walk(tree):  # The walk descends into what a rewrite leaves in the node.
+        if "type" not in node or node.get("class") in {"CONSTANT", "TYPE"}:
+            continue
+        all_nodes.append(node)
         _check_read_only(node)
         _check_functions(node)
         is_changed |= _rewrite_date_bin(node, parameters or {})
         if node.get("type") == "SHOW_REF":
-            is_changed |= _rewrite_show_tables(node)
+            is_changed |= _rewrite_show(node) or _rewrite_show_tables(node)
     for node, ctes in [*table_references(tree)]:
         path = _get_path(node)
         if ctes.defines(path):

@@ -19,7 +19,9 @@ def walk(value: object) -> Iterator[Json]:
         if isinstance(item, dict):
             node = cast("Json", item)
             yield node
-            pending += [child for child in reversed(node.values()) if type(child) in _CONTAINERS]
+            for child in reversed(node.values()):
+                if type(child) in _CONTAINERS:
+                    pending.append(child)  # noqa: PERF401 - a comprehension costs a call for each node
         elif isinstance(item, list):
             pending += reversed(cast("list[object]", item))
 

@@ -233,6 +233,8 @@ def deduplicate_names(names: Sequence[str]) -> list[str]:
     """Make names unique, ignoring case, by adding a numeric suffix such as `_1` to each repeated name."""
     unique: list[str] = []
     originals = {name.lower() for name in names}
+    if len(originals) == len(names):
+        return [*names]
     taken = set[str]()
     numbers = dict[str, int]()
     for name in names:

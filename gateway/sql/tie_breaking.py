@@ -69,7 +69,7 @@ _LATER_LEFT: Final = {
 
 def order_first_and_last(draft: Draft) -> bool:
     """Order `first` and `last` by the time of their argument's topic, unless they or their input have an order."""
-    return _Orderer(draft).rewrite(_Orderer.order_ends)
+    return any(map(_get_end, draft.binding.expressions)) and _Orderer(draft).rewrite(_Orderer.order_ends)
 
 
 def nest_sorted_unions(draft: Draft) -> bool:
@@ -112,8 +112,7 @@ class _Orderer:
 
     def order_ends(self, select: Relation) -> None:
         for call in _list_calls(select):
-            name = fold_name(get_text(call, "function_name")).removesuffix("_value")
-            if name not in {"first", "last"} or get_call_orders(call) or {"orders", "arg_orders", "distinct"} & {*call}:
+            if not (name := _get_end(call)) or get_call_orders(call) or {"orders", "arg_orders", "distinct"} & {*call}:
                 continue
             columns = (self._binding.columns.get(id(one)) or self._binding.receivers.get(id(one)) for one in walk(call))
             named = [one.source for one in columns if one and one.source]
@@ -300,6 +299,11 @@ class _Orderer:
                 rank |= {"partitions": partitions, "orders": [order | {"expression": key} for key in keys]}
                 return {"class": "COMPARISON", "type": "COMPARE_EQUAL", "left": rank, "right": make_integer(1)}
         return {}
+
+
+def _get_end(call: Json) -> str:
+    name = get_text(call, "function_name").lower().removesuffix("_value")
+    return name if name in {"first", "last"} else ""
 
 
 def _list_calls(select: Relation) -> list[Json]:

@@ -9,7 +9,6 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from sharding.api.admission import QueryTicket
 from sharding.api.consistency import Finality
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
@@ -21,6 +20,7 @@ from store.model.events import ALL_TIME, TimeRange
 
 from ...history.snapshots import release_snapshots, take_snapshots
 from ..bindings import HiddenName
+from ..execution import StatementExecutor
 from ..syntax_tree import fold_name
 from .decoder import RecordDecoder
 from .messages import describe_other_case, warn_hidden
@@ -50,13 +50,13 @@ class HiddenFields:
         snapshots: Mapping[str, StreamSnapshot],
         spans: Mapping[str, TimeRange],
         now_us: int,
-        ticket: QueryTicket,
+        executor: StatementExecutor,
     ) -> list[TopicWarning]:
         """Return a warning for each of these names that its topic has. Raises: InvalidQueryError for another case."""
         warnings: dict[tuple[str, str], TopicWarning] = {}
         for topic, hidden in names:
             sample = await self._load_sample(
-                topic, snapshots[topic], spans[topic], now_us, ticket, is_whole=bool(hidden.attribute)
+                topic, snapshots[topic], spans[topic], now_us, executor, is_whole=bool(hidden.attribute)
             )
             schema, name = snapshots[topic].scan_plan.schema, hidden.name
             if not hidden.attribute and hash(fold_name(name)) in sample.folded:
@@ -75,7 +75,7 @@ class HiddenFields:
         snapshot: StreamSnapshot,
         span: TimeRange,
         now_us: int,
-        ticket: QueryTicket,
+        executor: StatementExecutor,
         *,
         is_whole: bool,
     ) -> _Sample:
@@ -89,13 +89,13 @@ class HiddenFields:
         wider = {name: ALL_TIME} if is_whole and span != ALL_TIME else {}
         whole = await take_snapshots(self._node, wider, Finality.NO_ATTRIBUTES)
 
-        def add_names() -> None:
+        def add_names(_: object) -> None:
             for one, part in [(snapshot, span), *((each, ALL_TIME) for each in whole.values())]:
                 with suppress(ShardingError, StoreError, OSError):  # The statement itself may not need the values.
                     names.update(list_newest_names(decoder, one.scan_plan, part))
 
         try:
-            await ticket.run_in_thread(add_names)
+            await executor.run(add_names)
         finally:
             release_snapshots(whole.values())
         sample = _Sample(frozenset(map(hash, names)), frozenset(map(hash, map(fold_name, names))), count, now_us)
