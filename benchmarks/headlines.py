@@ -13,7 +13,9 @@ from benchmarks.runner.results import run_missing
 
 # Each value is a module with its arguments.
 COMMANDS: Mapping[str, str] = {
-    "mix": "benchmarks mix --parts fixed peak idle --peak-modes dashboards",
+    "capacity": "benchmarks capacity",
+    "hold": "benchmarks capacity --servers timesplit --parts hold --rate 10000",
+    "mix": "benchmarks mix --parts idle",
     "realistic-events": "benchmarks against_clickhouse",
     "three-nodes": "benchmarks against_kafka --rf 3 --floor 0",
     "small-requests": "benchmarks pipelined_requests",
@@ -38,8 +40,6 @@ COMMANDS: Mapping[str, str] = {
     "sql-large": "benchmarks against_questdb --events 100000000 --split-bytes 268435456 --memory-bytes-max 1073741824"
     " --states sealed --runs 5",
     "materialized-views": "benchmarks materialized_views --parts backfill mix latency --rounds 3 --seconds 30",
-    "mix-three-nodes": "benchmarks mix --nodes 3 --servers timesplit --parts peak --clients librdkafka"
-    " --modes dashboards --rate 200 --peak-from 500",
     "scale-out": "benchmarks scale_out --rounds 1 --events 6000000",
 }
 

@@ -5,22 +5,25 @@ from tests.support.markdown import DOCS, parse_table
 CORE_SHARE = 0.6
 CAPACITY = (DOCS / "operations" / "capacity.md").read_text()
 PERFORMANCE = (DOCS / "performance.md").read_text()
-PEAKS = "| Nodes | Clients | Peak, records/s | Kafka's peak | Delivered at twice the peak |"
+PEAKS = "| Clients | Timesplit has | Peak, records/s | Kafka's peak |"
 COSTS = "| Events | Bytes each | Ingest, µs | Seal | Pack and merge | CPU ratio | Disk ratio |"
 
 
-def format_planned_rate(peak_rate: float) -> str:
+def format_planned_rate(peak_rate: float, share: float = CORE_SHARE) -> str:
     """Format the share of a peak rate that a user should plan for, with two significant digits."""
-    return f"{float(f'{round(peak_rate * CORE_SHARE):.2g}'):,.0f}"
+    return f"{float(f'{round(peak_rate * share):.2g}'):,.0f}"
 
 
 def test_the_rates_per_node_follow_from_the_peaks_of_the_mix() -> None:
-    planned = parse_table(CAPACITY, "| Clients | Records/s per node |")
-    assert {row["Clients"]: row["Records/s per node"] for row in planned} == {
-        row["Clients"]: format_planned_rate(float(row["Peak, records/s"].replace(",", "")))
+    planned = parse_table(CAPACITY, "| Clients | Timesplit has | Records/s per node or worker |")
+    assert [[*row.values()] for row in planned] == [
+        [
+            row["Clients"],
+            row["Timesplit has"],
+            format_planned_rate(float(row["Peak, records/s"].replace(",", "")), 0.25),
+        ]
         for row in parse_table(PERFORMANCE, PEAKS)
-        if row["Nodes"] == "1"
-    }
+    ]
 
 
 def test_the_rates_per_core_follow_from_the_costs_of_realistic_events() -> None:
