@@ -13,7 +13,6 @@ from store.errors import RegistryAwayError
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TIMESTAMP_MS_MIN
 from store.model.queries import AnyOf, Filter
-from store.model.timestamps import format_timestamp_ms
 from store.query.latest_records import Conflicts, LatestRecords, find_spellings, select_latest
 from store.query.planner import ScanPlan
 
@@ -72,7 +71,7 @@ async def open_latest_tables(
             warnings.append(_describe_stale(topic, one, "keys are in several partitions", advice, one.spread))
         first_ms = min(filters.get_span(name).first_ms for name in plans if statement.tables[name] == topic)
         if first_ms < (intact_ms := await _find_intact_ms(node, topic, snapshots[topic], now_ms)):
-            warnings.append(_describe_expired(topic, one, intact_ms))
+            warnings.append(_describe_expired(topic, one, now_ms - intact_ms))
         # The last window or match of a key does not claim to be the key's current state.
         if topic in views and views[topic].query.kind in {QueryKind.ROW, QueryKind.DEDUPLICATION}:
             cause = "a materialized view passes on neither tombstones nor the updates that its query omits"
@@ -117,10 +116,10 @@ async def _find_intact_ms(node: NodeApi, name: str, snapshot: StreamSnapshot, no
     return intact_ms
 
 
-def _describe_expired(topic: str, found: LatestRecords, intact_ms: int) -> TopicWarning:
+def _describe_expired(topic: str, found: LatestRecords, age_ms: int) -> TopicWarning:
     advice = (
-        f"For the keys that have changed since then, add _ts >= '{format_timestamp_ms(intact_ms)}', or a later time. To"
-        f" keep all keys, {_REWRITE} with cleanup.policy=compact."
+        f"For the keys that have changed since then, add _ts >= now() - to_milliseconds({age_ms}). To keep all keys,"
+        f" {_REWRITE} with cleanup.policy=compact."
     )
     return _describe_stale(topic, found, "retention has removed its oldest records", advice)
 

@@ -196,7 +196,9 @@ async def test_expired_records_are_reported_unless_the_statement_needs_only_late
         await node.node.shard_access.drop_runs(stream.topic_id, 1 << 20)
         for topic in (stream, plain):
             [warning] = await list_warnings(sql, f"{topic.name}.__latest")
-            recent = f"{topic.name}.__latest WHERE " + re.search(r"_ts >= '.*?'", warning.message)[0]
+            recent = f"{topic.name}.__latest WHERE " + re.search(r"_ts >= [^.]*", warning.message)[0]
+            assert await list_warnings(sql, recent) == []
+            recent = f"{topic.name}.__latest WHERE _ts >= epoch_ms({START_MS + 5_000})"
             assert await list_warnings(sql, recent) == []
             assert await read(sql, f"SELECT _key FROM {recent}") == [(b"5000",)]
             await node.node.partitions.get(topic, 0).raise_log_start(2)
