@@ -15,10 +15,12 @@ from store.model.schema import Schema
 from store.query.planner import ScanPlan
 
 from .binder import bind_names
-from .bindings import Binding
+from .bindings import Binding, Column
 from .bound_plan import build_probe, create_empty_table, fetch_plan, mark_expressions, read_marked_types
 from .constant_times import StatementInputs
+from .fields.fidelity import Fidelity
 from .fields.resolver import FieldResolver
+from .fields.uses import list_stored
 from .match_recognize_table import PlannedMatch
 from .parser import SqlParser
 from .process import SqlConnection
@@ -92,10 +94,27 @@ class Draft:
         operands = [one for one in expressions if one["class"] not in {"CONSTANT", "PARAMETER"}]
         if not (marks := mark_expressions(self.binding, operands)):
             return {}
+        types = read_marked_types(self.fetch_plan(marks, casts, tables))
+        return {number: types[mark] for number, mark in marks.items() if mark in types}
+
+    def fetch_plan(
+        self,
+        marks: Mapping[int, str],
+        casts: Mapping[int, str] | None = None,
+        tables: Mapping[str, pa.Schema] | None = None,
+    ) -> Json:
+        """Return DuckDB's plan with marks around some expressions. It is empty if DuckDB rejects the statement."""
         for name, schema in (tables := tables or self.list_tables()).items():
             create_empty_table(self.connection, name, schema.empty_table())
         probe = build_probe(self.tree, marks, casts or {}, self.inputs.parameters)
-        types = read_marked_types(fetch_plan(self.connection, self.parser, probe)[0] or {})
+        plan = fetch_plan(self.connection, self.parser, probe)[0] or {}
         for name in tables:
             self.connection.run(f"DROP TABLE IF EXISTS {quote_name(name)}")
-        return {number: types[mark] for number, mark in marks.items() if mark in types}
+        return plan
+
+    def find_quoted_numbers(self, expressions: Iterable[Json | Column]) -> dict[Fidelity, str]:
+        """Return the undeclared text fields of numbers whose values these expressions may have, with names."""
+        if (fields := self.fields) is None:
+            return {}
+        names = list_stored(expressions, self.binding)
+        return {found: name for table, name in names if (found := fields.find_quoted_numbers(table, name))}

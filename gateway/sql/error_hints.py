@@ -3,6 +3,8 @@
 import re
 from typing import Final
 
+OWN_ERROR_MARK: Final = "~error~"
+"""Encloses the message of a check that a pass has added to the statement."""
 _TIME: Final = r"TIMESTAMP(?: WITH TIME ZONE|_NS)?"
 _NUMBER: Final = r"(?:INTEGER_LITERAL|INTEGER|U?BIGINT|HUGEINT|DOUBLE|DECIMAL\(\d+,\d+\))"
 _TIME_AND_NUMBER: Final = (

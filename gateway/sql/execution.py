@@ -27,7 +27,7 @@ from store.limits.nonblocking import cancellable
 from ..history.snapshots import release_snapshots
 from .column_hints import find_column_hint
 from .engine import SqlEngine
-from .error_hints import find_error_hint
+from .error_hints import OWN_ERROR_MARK, find_error_hint
 from .errors import DuckDbError, SqlFault, reject_deep_statements
 from .match_recognize_table import MatchTable
 from .process import SqlConnection
@@ -193,6 +193,8 @@ class StatementExecutor:
                 if error.fault is SqlFault.SIZE:
                     raise QueryTooLargeError(message) from error
                 if error.fault is SqlFault.STATEMENT:
+                    if len(parts := message.partition("\n")[0].split(OWN_ERROR_MARK)) > 2:
+                        raise InvalidQueryError(parts[1]) from error
                     if (hint := find_error_hint(message)) is not None:
                         raise InvalidQueryError(f"{_strip_advice(message).rstrip()}\n{hint}") from error
                     hint = find_column_hint(message, [one.scan_plan.schema for one in self._snapshots])

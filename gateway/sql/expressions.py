@@ -116,7 +116,9 @@ def make_call(function: str, *arguments: Json) -> Json:
 
 
 def make_cast(child: Json, type_name: str) -> Json:
-    kind = {"class": "TYPE", "type": "TYPE", "type_name": type_name, "qualified_name": {"path": [type_name]}}
+    name, _, sizes = type_name.removesuffix(")").partition("(")
+    kind: Json = {"class": "TYPE", "type": "TYPE", "type_name": name, "qualified_name": {"path": [name]}}
+    kind |= {"children": [make_integer(int(one)) for one in sizes.split(",")]} if sizes else {}
     return {"class": "CAST", "type": "OPERATOR_CAST", "child": child, "type_expr": kind}
 
 

@@ -17,9 +17,11 @@ from .json_arguments import decode_json_arguments
 from .json_subscripts import check_subscripts
 from .modifier_nesting import nest_misplaced_modifiers
 from .nanosecond_times import convert_times
+from .numeric_text import keep_fractions, reject_rounded_text
 from .parser import make_select
 from .pushdown.rewriting import push_down
 from .syntax_tree import get_nodes
+from .text_order import check_text_order
 from .tie_breaking import break_ties, nest_sorted_unions, order_first_and_last
 
 
@@ -41,6 +43,9 @@ PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
     # DuckDB may be unable to bind the statement until its times are converted, so other users of types follow.
     (convert_times, ~Purpose.DEFINE),
     (read_header_members, _ALWAYS),
+    (keep_fractions, ~Purpose.STEP),
+    (reject_rounded_text, ~Purpose.STEP),
+    (check_text_order, Purpose.RUN),
     (order_first_and_last, ~Purpose.DESCRIBE),
     (nest_sorted_unions, _RUNNING),
     (break_ties, _RUNNING),

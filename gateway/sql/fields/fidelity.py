@@ -10,7 +10,7 @@ a probe shows something unusual.
 
 import json
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Final, NamedTuple, cast
@@ -21,24 +21,23 @@ from store.decoding.connect_types import INFINITE_DATES, INFINITE_TIMES
 from store.decoding.part_readers import overlay_column
 from store.decoding.python_json_fields import INT64_MAX
 from store.decoding.stated_types import NUMBERS, StatedType
-from store.inspection.field_inference import has_identifier_name
 from store.inspection.time_units import choose_unit
 from store.model.blocks import Column
 from store.model.fields import AttributeType, Field, TimeUnit
 from store.query.column_arrays import to_arrow_array
 
+from ..number_texts import NUMBER
 from .uses import Use
 
 SPELLINGS_MAX: Final = 100_000
-NUMBER: Final = r"^\s*[+-]?([0-9]{1,100}(\.[0-9]{0,100})?|\.[0-9]{1,100})([eE][+-]?[0-9]{1,3})?\s*$"
 DIFFERENT: Final = "its values have different types, such as"
 ROUNDED: Final = "a double would round its long numbers, such as"
 _RESPELLED: Final = "it has text that would change as a number, such as"
 _CUT: Final = "no timestamp has both the range and the precision of its values, such as"
 UNKNOWN_UNIT: Final = "its unit is ambiguous"
-_LONG_DECIMAL: Final = r"[1-9](\.?[0-9]){15}"
+_LONG_DECIMAL: Final = r"^[-+0. ]*[1-9](\.?[0-9]){15}"
 # Programs print a double with up to 17 digits, and not always with the closest ones.
-_LONG_NUMBER: Final = r"[1-9](\.?[0-9]){17}|^-?[0-9]{16,}$"
+_LONG_NUMBER: Final = r"^([-+0. ]*[1-9](\.?[0-9]){17}|-?[0-9]{16,}$)"
 
 
 class Loss(NamedTuple):
@@ -49,20 +48,24 @@ class Loss(NamedTuple):
     wider: Field | None
 
 
-@dataclass
+@dataclass(eq=False)
 class Fidelity:
     """The facts about one field of one statement that its `Field` cannot express.
 
     `number_unit` is the usual unit of a time's numbers. `rounded` is a number that a double cannot hold. The field
-    stays a double nevertheless if that is a fraction with which the statement only computes.
+    stays a double nevertheless if that is a fraction with which the statement only computes. `longest` is the
+    longest known number, if most values are numbers. `order_checks` get the numbers of each batch of a text field.
     """
 
     stated: StatedType | None = None
     number_unit: TimeUnit | None = None
     use: Use = Use.NONE
     rounded: str | None = None
+    longest: str | None = None
+    is_identifier: bool = False
 
     def __post_init__(self) -> None:
+        self.order_checks: list[Callable[[set[str]], None]] = []
         self._was_long = False
         self._spellings: dict[float, tuple[str, bool]] = {}
 
@@ -87,6 +90,8 @@ class Fidelity:
         """Return the column with the values that the records have, or a value that its type cannot hold."""
         if field.kind is AttributeType.TIMESTAMP:
             return _find_cut(field, column, probes[1:]) or self._restore_times(field, column, probes[0])
+        for check in self.order_checks:
+            check({text for _, text in _iter_matches(column, NUMBER)})
         if field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use:
             texts = column.dictionary or ()
             if next(_iter_matches(column, '^"'), None) is not None:
@@ -100,8 +105,11 @@ class Fidelity:
             signs = INFINITE_DATES if self.stated.is_date else INFINITE_TIMES
             ends = _iter_matches(texts, f"^({'|'.join(signs)})$")
             return _set_cells(column, {row: signs[text] * INT64_MAX for row, text in ends})
-        unit, cells = field.unit or field.cell_unit, dict[int, int]()
-        usual = f"^[0-9]{{{len(str(10**9 * unit.per_second))}}}$" if unit is self.number_unit else None
+        usual, cells = None, dict[int, int]()
+        if self.number_unit and (factor := field.cell_unit.per_second // self.number_unit.per_second):
+            digit_count, scale = len(str(10**8 * self.number_unit.per_second)), len(str(factor)) - 1
+            usual = rf"^[1-8][0-9]{{{digit_count}}}(\.[0-9]{{0,{scale}}})?$"
+            column = column if field.unit is self.number_unit else _rescale(column, texts, usual, scale)
         for row, text in _iter_matches(texts, NUMBER, usual):
             if (own := choose_unit(number := Decimal(text), self.number_unit)) is None:
                 return Loss(row, UNKNOWN_UNIT, None)
@@ -121,7 +129,7 @@ class Fidelity:
             is_whole, digit_count = written == written.to_integral_value(), len(written.as_tuple().digits)
             if not self._is_decimal and written == Decimal(f"{number:.{digit_count}g}"):
                 continue
-            self.rounded = text
+            self.rounded, self.longest, self.is_identifier = text, max(text, self.longest or "", key=len), False
             if not is_whole and self.use & ~Use.ORDER is Use.ARITHMETIC:
                 continue
             may_be_long = is_whole and abs(written) <= INT64_MAX and not self._was_long
@@ -130,7 +138,7 @@ class Fidelity:
 
     def _find_respelled(self, field: Field, column: Column, texts: Column, quoted: Column) -> Loss | None:
         """Find quoted text that is more than a number: "007", or "2.10" as an identifier or beside 2.1."""
-        padded = r"^0[0-9]|\.[0-9]*0$" if has_identifier_name(field.path) else "^0[0-9]"
+        padded = r"^0[0-9]|\.[0-9]*0$" if self.is_identifier else "^0[0-9]"
         for row, _ in _iter_matches(quoted, padded):
             return Loss(row, _RESPELLED, to_text(field))
         numbers = cast("list[float]", column.values.tolist())
@@ -171,6 +179,17 @@ def _iter_matches(texts: Column, pattern: str, excluded: str | None = None) -> I
         is_match = pc.and_not(is_match, pc.match_substring_regex(array, excluded))
     rows = pc.indices_nonzero(is_match)
     return cast("Iterator[tuple[int, str]]", zip(rows.to_pylist(), array.take(rows).to_pylist(), strict=True))
+
+
+def _rescale(column: Column, texts: Column, pattern: str, scale: int) -> Column:
+    """Set the cells whose text matches a pattern to that number times `10**scale`."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    rows = pc.indices_nonzero(pc.match_substring_regex(array := to_arrow_array(texts), pattern))
+    data = array.take(rows).cast(pa.decimal128(38, scale)).buffers()[1]
+    words = np.frombuffer(cast("bytes", data or b""), np.int64)
+    return overlay_column(column, np.array(rows.to_pylist(), np.int64), Column(words[: 2 * len(rows) : 2]))
 
 
 def _set_cells(column: Column, cells: Mapping[int, int]) -> Column:

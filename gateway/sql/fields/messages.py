@@ -5,7 +5,6 @@ Warnings use only the problems that released clients can decode.
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
-from decimal import Decimal
 from difflib import get_close_matches
 from typing import Final
 
@@ -14,7 +13,6 @@ import msgspec
 from sharding.topics.configs import reads_lines
 from store.decoding.connect_types import ENVELOPE_PAYLOAD
 from store.decoding.faults import Fault, split_key, toggle_envelope
-from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.errors import InvalidSchemaError
 from store.inspection.causes import Unreadable
 from store.inspection.documents import show_value, to_printable
@@ -27,6 +25,7 @@ from store.model.schema import alter_schema
 
 from ..bindings import HiddenName
 from ..column_hints import TIME_HINT, TIME_NAMES
+from ..number_texts import choose_cast
 from ..quoting import quote_name
 from .decoder import FaultCount, Misfit, RecordDecoder, add_attributes
 from .fidelity import ROUNDED, UNKNOWN_UNIT, to_text
@@ -35,7 +34,6 @@ from .uses import Use
 
 SIMILAR_MAX: Final = 5
 LISTED_MAX: Final = 20
-DECIMAL_DIGITS_MAX: Final = 38
 _CASTS: Final = {
     AttributeType.BOOLEAN: ("booleans", "BOOLEAN"),
     AttributeType.DOUBLE: ("numbers", "DOUBLE"),
@@ -141,15 +139,6 @@ def warn_type(search: FieldSearch, name: str) -> TopicWarning | None:
         message += f" To accept that, write CAST({quote_name(column)} AS VARCHAR)."
     warning = _make_warning(search.decoder, "mistyped", [column], FaultCount(cause=cause), message)
     return msgspec.structs.replace(warning, affects_result=fidelity.use not in Use.CAST | Use.DOCUMENT)
-
-
-def choose_cast(example: str | None) -> str:
-    """Return a SQL type that holds a number exactly, if there is one, with room for longer numbers on both sides."""
-    whole, _, fraction = format(Decimal(example or 0).copy_abs(), "f").partition(".")
-    if (spare := DECIMAL_DIGITS_MAX - len(whole + fraction)) < 0:
-        return "DOUBLE" if fraction else "BIGNUM"
-    is_short = len(whole + fraction) <= EXACT_DIGITS_MAX
-    return "DOUBLE" if is_short else f"DECIMAL({DECIMAL_DIGITS_MAX}, {len(fraction) + spare // 2})"
 
 
 def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Iterator[TopicWarning]:

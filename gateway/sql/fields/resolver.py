@@ -18,13 +18,14 @@ from store.model.schema import Schema
 from store.query.planner import ScanPlan
 
 from ...history.snapshots import release_snapshots, take_snapshots
-from ..binder import USER
+from ..binder import USER, bind_names
 from ..bindings import Binding, Candidate, Need, Reference
 from ..column_hints import find_unknown_name
 from ..execution import StatementExecutor
 from ..statement import Statement
 from ..syntax_tree import fold_name
 from .decoder import RecordDecoder, add_attributes
+from .fidelity import Fidelity
 from .messages import (
     describe_unknown,
     iter_fault_warnings,
@@ -83,6 +84,12 @@ class FieldResolver:
 
     def extend_schema(self, table: str, schema: Schema | None) -> Schema | None:
         return add_attributes(schema, fields) if (fields := self.get_fields(table)) else schema
+
+    def find_quoted_numbers(self, table: str, column: str) -> Fidelity | None:
+        """Return the facts about a column, if it is a text field that holds mostly numbers."""
+        if (field := self.get_fields(table).get(column)) is None or not field.kind.is_text:
+            return None
+        return found if (found := self._get_search(table).decoder.fidelities[field.path]).longest else None
 
     def extend_scan(self, table: str, scan: ScanPlan, span: TimeRange) -> ScanPlan:
         """Return the events of a table with its fields, if it has any."""
@@ -159,10 +166,12 @@ class FieldResolver:
         remaining = [one for one in self._names.references if id(one.node) not in short]
         self._names = replace(self._names, references=remaining)
         self._rewritten = add_fields(self._statement, self._names, self._look_up)
-        uses = find_uses(self._rewritten.statement.tree)
+        tables = {name: self._node.topics.find(one) for name, one in self._rewritten.statement.tables.items()}
+        schemas = {name: self.extend_schema(name, one.schema) for name, one in tables.items() if one is not None}
+        uses = find_uses(bind_names(self._rewritten.statement.tree, schemas, {}))
         for table, columns in self._rewritten.columns.items():
             for column, name in columns.items():
-                self._get_search(table).set_use(name, uses.get(fold_name(column), Use.OTHER))
+                self._get_search(table).set_use(name, uses.get((table, column), Use.OTHER))
         for topic, search in self._searches.items():
             if names := self._list_used_names(topic):
                 search.verify(snapshots[topic].scan_plan, spans[topic], names, is_exhaustive=self._is_exhaustive)

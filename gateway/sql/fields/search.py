@@ -23,7 +23,14 @@ from store.decoding.stated_types import NUMBERS, combine_types
 from store.inspection.causes import infer_field, normalize_steps
 from store.inspection.documents import as_number, as_object, is_declarable, show_value
 from store.inspection.field_binder import bind_field
-from store.inspection.field_inference import FoundField, apply_type, find_number_unit, fit_field, guess_field
+from store.inspection.field_inference import (
+    FoundField,
+    apply_type,
+    find_number_unit,
+    fit_field,
+    guess_field,
+    has_identifier_name,
+)
 from store.inspection.located_records import SampledRecord
 from store.inspection.samples import Sample
 from store.model.declarations import implied_path
@@ -36,9 +43,10 @@ from store.query.arrow_results import EventsStream
 from store.query.planner import PlanCounts, ScanPlan, data_span, intersect
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
+from ..number_texts import NUMBER
 from ..syntax_tree import fold_name
 from .decoder import PAYLOAD, FaultCount, FaultCounts, Misfit, RecordDecoder
-from .fidelity import DIFFERENT, NUMBER, Fidelity
+from .fidelity import DIFFERENT, Fidelity
 from .rewriting import NamedField
 from .uses import Use
 
@@ -104,8 +112,6 @@ class FieldSearch:
         self.is_exhausted = True
         self.is_verified = False
         """Whether the types have been checked against every record of the time range."""
-        self.numeric: Final = set[str]()
-        """The fields whose sampled values are mostly numbers, in quotes or not."""
         self._sample = Sample(())
         self._values: dict[str, Sequence[object]] = {}
         self._null_only: dict[str, NamedField] = {}
@@ -175,7 +181,6 @@ class FieldSearch:
                 if rows and (name := probes[key][0]) in self.list_respelled():
                     for known in (self.found, self.mixed, self.spellings):
                         known.pop(name, None)
-                    self.numeric.discard(name)
                     self._infer(self.decoder.make_sample([*self.decoder.iter_records(batch, rows[:HITS_MAX])]), [name])
             if not self.list_respelled():
                 break
@@ -259,8 +264,6 @@ class FieldSearch:
                     continue
                 field = self._choose_field(leaf or _find_element(sample, path, values))
                 self._values[name] = values
-                if field.kind in NUMBERS or _are_mostly_numbers(values):
-                    self.numeric.add(name)
                 if field.kind.is_text and len(examples := _list_examples(values)) > 1:
                     cause = f"{DIFFERENT} {' and '.join(map(show_value, examples))}"
                     self.mixed[name] = Mixed(cause, {infer_field(path, one).kind for one in examples})
@@ -279,7 +282,9 @@ class FieldSearch:
         if stated is None and _reads_text_as_numbers(field := guess_field(field.path, values, is_query=True), values):
             field = Field(AttributeType.STRING, field.path)
         unit = find_number_unit(values) if stated is None and field.kind is AttributeType.TIMESTAMP else None
-        self.decoder.fidelities[field.path] = Fidelity(stated, unit)
+        self.decoder.fidelities[field.path] = Fidelity(
+            stated, unit, longest=_find_longest_number(values), is_identifier=has_identifier_name(field.path)
+        )
         return replace(field, is_logical=True) if stated is not None and holds_decimals(stated) else field
 
     def _find_spellings(
@@ -387,9 +392,11 @@ def _find_element(sample: Sample, path: FieldPath, values: Sequence[object]) -> 
     return FoundField(apply_type(path, [parse_decimal(one, stated) for one in values], stated), values, stated)
 
 
-def _are_mostly_numbers(values: Sequence[object]) -> bool:
-    texts = {str(one) for one in values if one and isinstance(one, str | int | float)}
-    return 2 * sum(re.match(NUMBER, one) is not None for one in texts) >= len(texts)
+def _find_longest_number(values: Sequence[object]) -> str | None:
+    """Return the longest number, quoted or not, if at least half of the distinct values are numbers."""
+    texts = {str(one) for one in values if one != "" and isinstance(one, str | int | float)}
+    numbers = sorted(one for one in texts if re.match(NUMBER, one))
+    return max(numbers, key=len) if numbers and 2 * len(numbers) >= len(texts) else None
 
 
 def _reads_text_as_numbers(field: Field, values: Sequence[object]) -> bool:

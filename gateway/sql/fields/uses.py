@@ -1,28 +1,34 @@
 """Classifies what a statement does with each column, for fields whose values allow more than one type. Pure.
 
-DuckDB's plan cannot tell this, because it needs the types first. Columns of the same name share their uses.
+DuckDB's plan cannot tell this, because it needs the types first.
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from enum import Flag, auto
 from typing import Final
 
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 
+from ..bindings import Binding, Column
 from ..constant_times import get_arguments
+from ..expressions import list_alike, list_sort_keys
 from ..json_arguments import FUNCTIONS as JSON_FUNCTIONS
-from ..syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text, walk
+from ..syntax_tree import Json, get_node, get_nodes, get_text
 
 _ARITHMETIC: Final = re.compile(
     r"[-+*/%^]+|abs|f?sum|f?avg|mean|median|round|floor|ceil(ing)?|trunc|sign|sqrt|pow(er)?|exp|ln|log\d*|product|corr"
     r"|(stddev|var|covar|regr|quantile|approx_quantile|percentile)\w*"
 )
-_ORDERING: Final = re.compile(r"min|max|greatest|least")
-_PICKING: Final = re.compile(
-    rf"{_ORDERING.pattern}|ifnull|nullif|lag|lead|first|last|(any|first|last|nth)_value|arg_?m(in|ax)|m(in|ax)_by"
+EXTREME: Final = re.compile(r"min|max|greatest|least")
+BY_SECOND: Final = re.compile(r"arg_?m(in|ax)\w*|m(in|ax)_by")
+NESTING: Final = re.compile(r"list|array_agg|list_value|row|struct_pack")
+INEQUALITY: Final = re.compile(r"COMPARE_(LESS|GREATER|BETWEEN|NOT_BETWEEN)")
+_PICKS_ANY: Final = re.compile(rf"{EXTREME.pattern}|{NESTING.pattern}|ifnull")
+_PICKS_FIRST: Final = re.compile(
+    rf"nullif|[lr]?trim|mode|lag|lead|first|last|(any|first|last|nth)_value|{BY_SECOND.pattern}"
 )
-_INEQUALITY: Final = re.compile(r"COMPARE_(LESS|GREATER|BETWEEN|NOT_BETWEEN)")
 
 
 class Use(Flag):
@@ -34,22 +40,26 @@ class Use(Flag):
     OTHER = auto()
 
 
-def find_uses(tree: Json) -> Mapping[str, Use]:
-    """Return the uses of each folded column name, including those of its aliases."""
+def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:
+    """Return the uses of the stored columns, by their table and name."""
     by_node: dict[int, Use] = {}
-    uses: dict[str, Use] = {}
-    aliases: list[tuple[str, str]] = []
-    for node in walk(tree):
-        use, operands = _classify(node)
-        for one in operands if use is Use.CAST else _iter_values(operands):
+    for use, operands in map(_classify, [*binding.expressions, *(one.node for one in binding.queries)]):
+        for one in operands if use is Use.CAST else iter_values(operands):
             by_node.setdefault(id(one), use)
-        if name := _get_name(node):
-            uses[name] = uses.get(name, Use.NONE) | by_node.get(id(node), Use.OTHER)
-        if alias := fold_name(get_text(node, "alias")):
-            aliases += [(alias, name) for name in map(_get_name, _iter_values([node])) if name]
-    for alias, name in [*aliases, *reversed(aliases)]:
-        uses[name] |= uses.get(alias, Use.NONE)
+    uses = defaultdict[tuple[str, str], Use](lambda: Use.NONE)
+    for node in binding.expressions:
+        column = binding.resolve(node) or binding.receivers.get(id(node))
+        # A method call, as in `price.abs()`, is its own operand.
+        use = _classify(node)[0] if id(node) in binding.receivers else by_node.get(id(node), Use.OTHER)
+        for name in list_stored([column], binding) if column else ():
+            uses[name] |= use
     return uses
+
+
+def list_stored(expressions: Iterable[Json | Column], binding: Binding) -> list[tuple[str, str]]:
+    """Return the table and the name of each stored column whose values these expressions may have."""
+    values = iter_values(expressions, binding)
+    return [(one.table, one.stored.stored) for one in values if isinstance(one, Column) and one.stored]
 
 
 def _classify(node: Json) -> tuple[Use, list[Json]]:
@@ -62,29 +72,36 @@ def _classify(node: Json) -> tuple[Use, list[Json]]:
         return Use.DOCUMENT, [get_node(node, "lhs"), *get_arguments(node)]
     if _ARITHMETIC.fullmatch(function):
         return Use.ARITHMETIC, get_arguments(node)
-    if _INEQUALITY.match(get_text(node, "type")):
-        operands = [get_node(node, one) for one in ("left", "right", "input", "lower", "upper")]
+    if INEQUALITY.match(get_text(node, "type")):
+        operands = list_alike(node)
         return Use.ARITHMETIC if any(map(_is_short_number, operands)) else Use.ORDER, operands
-    return Use.ORDER, get_arguments(node) if _ORDERING.fullmatch(function) else []
+    if EXTREME.fullmatch(function):
+        return Use.ORDER, get_arguments(node)
+    keys = list_sort_keys([node, get_node(node, "order_bys"), *get_nodes(node, "modifiers")])
+    keys += get_arguments(node)[1:2] if BY_SECOND.fullmatch(function) else []
+    return Use.ORDER if keys else Use.OTHER, keys
 
 
-def _iter_values(expressions: list[Json]) -> Iterator[Json]:
-    """Yield these expressions, and those inside whose value they may return."""
-    pending = [*expressions]
+def iter_values(expressions: Iterable[Json | Column], binding: Binding | None = None) -> Iterator[Json | Column]:
+    """Yield these expressions and those whose values they may return. A binding adds the columns behind names."""
+    pending, seen = [*expressions], set[int]()
     while pending:
-        yield (node := pending.pop())
-        if _PICKING.fullmatch(get_text(node, "function_name").lower()):
+        if id(node := pending.pop()) in seen:
+            continue
+        seen.add(id(node))
+        yield node
+        if isinstance(node, Column):
+            pending += node.inputs or filter(None, [node.expression])
+        elif binding is not None and (column := binding.resolve(node)) is not None:
+            pending.append(column)
+        elif _PICKS_ANY.fullmatch(function := get_text(node, "function_name").lower()):
             pending += get_arguments(node)
-        elif node.get("type") == "OPERATOR_COALESCE":
-            pending += get_nodes(node, "children")
-        elif checks := get_nodes(node, "case_checks"):
-            pending += [get_node(node, "else_expr"), *(get_node(one, "then_expr") for one in checks)]
+        elif _PICKS_FIRST.fullmatch(function):
+            pending += get_arguments(node)[:1]
+        elif node.get("type") in {"OPERATOR_COALESCE", "CASE_EXPR"}:
+            pending += list_alike(node)
 
 
 def _is_short_number(node: Json) -> bool:
     literal = get_node(node, "literal")
     return literal.get("kind") in ("INTEGER", "NUMERIC") and len(get_text(literal, "text")) <= EXACT_DIGITS_MAX
-
-
-def _get_name(node: Json) -> str:
-    return fold_name("".join(get_strings(node, "column_names")[-1:]))

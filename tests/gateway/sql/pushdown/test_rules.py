@@ -102,7 +102,7 @@ BY_DUCKDB = (
         for one in (
             "n > 5 AND n % 2 = 0", "x < 'nan'::DOUBLE", "big = 9223372036854775807e0", "n NOT IN (1, NULL)",
             "word COLLATE NOCASE = 'A'", "word = 'A' COLLATE NOCASE", "n > x", "n > 1.5::INTEGER", "x = 0.1::FLOAT",
-            "_ts < 'infinity'", r"_key = '\x6B1'", "n = true", "n = '1.4'",
+            "_ts < 'infinity'", r"_key = '\x6B1'", "n = true", "n = '1.0'",
         )
     ),
     "WITH T AS (SELECT 5 AS n) SELECT max(n) FROM t",

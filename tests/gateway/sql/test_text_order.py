@@ -1,0 +1,63 @@
+"""Quoted numbers are text, and a statement fails if their order as numbers would change its result."""
+
+import re
+
+import pytest
+
+from store.errors import InvalidQueryError
+from store.model.schema import Schema
+from tests.gateway.sql.fields.test_resolver import open_topics
+from tests.gateway.sql.test_service import run_query
+
+TRADES = [
+    {"symbol": symbol, "price": price, "order_id": price, "declared": price, "rate": f"0.{n}5", "id": 10**29 - 2 + n}
+    for n, (symbol, price) in enumerate([("a", "9.50"), ("b", "10.25"), ("b", "11.00"), ("c", "100.00")])
+]
+# The first value of the result for numbers and for text.
+AMBIGUOUS = {
+    "SELECT max({}) FROM t": (100, "9.50"),
+    "SELECT min({}) OVER () FROM t": (9.5, "10.25"),
+    "SELECT max({}, 1) FROM t": ([100], ["9.50"]),
+    "SELECT count(*) FROM t WHERE {} > '50'": (1, 1),
+    "SELECT count(*) FROM t WHERE {} BETWEEN '10' AND '20'": (2, 3),
+    "SELECT symbol FROM t ORDER BY {}": ("a", "b"),
+    "SELECT {} FROM t ORDER BY 1 LIMIT 1": (9.5, "10.25"),
+    "SELECT {}, count(*) FROM t GROUP BY ALL ORDER BY ALL": (9.5, "10.25"),
+    "SELECT {0} AS p FROM t UNION SELECT {0} FROM t ORDER BY p": (9.5, "10.25"),
+    "WITH c AS (SELECT coalesce({}, '0') AS p FROM t) SELECT max(p) FROM c": (100, "9.50"),
+    "SELECT p.max() FROM (SELECT {} AS p FROM t)": (100, "9.50"),
+    "SELECT max(COLUMNS(*)) FROM (SELECT {} AS p FROM t)": (100, "9.50"),
+    "SELECT arg_max(symbol, {}) FROM t": ("c", "a"),
+    "SELECT first(symbol ORDER BY {}) FROM t": ("a", "b"),
+    "SELECT symbol FROM t QUALIFY rank() OVER (ORDER BY {}) = 1": ("a", "b"),
+    "SELECT list_sort(list({}))[1] FROM t": (9.5, "10.25"),
+    "WITH c AS (SELECT {} AS p FROM t) SELECT count(*) FROM c a ASOF JOIN c b ON a.p > b.p": (3, 3),
+}
+CLEAR = {
+    "SELECT max(order_id), max(declared), max(rate), max(symbol) FROM t": ("9.50", "9.50", "0.35", "c"),
+    "SELECT rate FROM t ORDER BY rate DESC, order_id": ("0.35",),
+    "SELECT max(price) AS top, top || '!' FROM t WHERE symbol = 'b'": ("11.00", "11.00!"),
+    "SELECT symbol, min(price) FROM t GROUP BY ALL ORDER BY 1": ("a", "9.50"),
+    "SELECT price > '0', count(*) FROM t GROUP BY price > '0'": (True, 4),
+    "SELECT count(DISTINCT price), count_if(price = '9.5'), arg_max(price, _ts) FROM t": (4, 0, "100.00"),
+    "SELECT count(*) FROM t a JOIN t b USING (price)": (4,),
+    "SELECT count_if(price = 10), count_if(price = 9.5), count_if(price > 10) FROM t": (0, 1, 3),
+    f"SELECT count_if(id = {10**29}), count_if(id > 5) FROM t": (1, 4),
+}
+
+
+async def test_an_ambiguous_order_fails_with_a_cast_for_each_meaning(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", TRADES[:1], schema=Schema.of({"declared": "string"}))
+        await topics.node.seal(topics.node.node.topics.get("t"))
+        await topics.produce("t", TRADES[1:])
+        cases = [("price", *one) for one in AMBIGUOUS.items()]
+        for name, text, expected in [*cases, ("id", "SELECT max({}) FROM t", (10**29 + 1, "9" * 29))]:
+            with pytest.raises(InvalidQueryError, match=f"^The values of {name}") as raised:
+                await topics.rows(text.format(name))
+            casts = re.findall(r"(\w*CAST\(.*?\)) for", str(raised.value))
+            assert [(await topics.rows(text.format(one)))[0][0] for one in casts] == [*expected], text
+        for text, expected in CLEAR.items():
+            assert (await topics.rows(text))[0] == expected, text
+        result = await run_query(topics.sql, "SELECT max(rate) FROM t WHERE rate < ?", ["0.2"])
+        assert result.to_pylist() == [{"max(rate)": "0.15"}]
