@@ -50,7 +50,8 @@ def table_references(tree: Json) -> Iterator[tuple[Json, CteScope]]:
             node = cast("Json", value)
             if node.get("type") == "BASE_TABLE":
                 yield node, scope
-            pending += reversed([*_children(node, scope)])
+            if node.get("class") not in {"CONSTANT", "COLUMN_REF"}:
+                pending += reversed([*_children(node, scope)])
 
 
 def _children(node: Json, scope: CteScope) -> Iterator[tuple[object, CteScope]]:

@@ -55,7 +55,7 @@ def get_call_orders(expression: Json) -> list[Json]:
 
 def is_constant(expression: Json) -> bool:
     """Return whether an expression refers to no column or table and has one value for the whole statement."""
-    return not any(
+    return expression.get("class") == "CONSTANT" or not any(
         node.get("class") in NON_CONSTANT_CLASSES
         or "schema" in node
         or is_aggregate(node)
@@ -90,7 +90,7 @@ def iter_expressions(value: object, is_leaf: Callable[[Json], bool] = is_aggrega
                 yield node
                 if node["class"] == "SUBQUERY" or is_leaf(node):
                     continue
-            pending += reversed(node.values())
+            pending += [one for one in reversed(node.values()) if type(one) not in {str, int}]
 
 
 def replace_expressions(node: Json, find_replacement: Callable[[Json], Json | None]) -> Json:

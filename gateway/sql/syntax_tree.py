@@ -28,7 +28,7 @@ def walk(value: object) -> Iterator[Json]:
 
 def get_nodes(node: Json, name: str) -> list[Json]:
     """Return the list of objects in a node's field, or an empty list if the field is missing."""
-    return cast("list[Json]", node.get(name) or [])
+    return cast("list[Json]", found) if (found := node.get(name)) else []
 
 
 def get_strings(node: Json, name: str) -> list[str]:
@@ -37,7 +37,7 @@ def get_strings(node: Json, name: str) -> list[str]:
 
 def get_node(node: Json, name: str) -> Json:
     """Return the object in a node's field, or an empty object if the field is missing."""
-    return cast("Json", node.get(name) or {})
+    return cast("Json", found) if (found := node.get(name)) else {}
 
 
 def get_text(node: Json, name: str) -> str:

@@ -165,6 +165,8 @@ def _name_current_time(expression: Json, scope: Scope) -> Json:
         is_now = get_bare_name(node) == "current_timestamp"
         return make_call("now") if is_now and id(node) not in scope.binding.columns else None
 
+    if expression.get("class") in {"CONSTANT", "COLUMN_REF", "PARAMETER"}:
+        return find_replacement(expression) or {**expression}
     return replace_expressions(expression, find_replacement)
 
 

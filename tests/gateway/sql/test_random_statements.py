@@ -350,7 +350,7 @@ async def test_random_statements_give_the_same_results_as_duckdb(
 
 @pytest.mark.parametrize(
     ("seed", "shape_count", "chain_count"),
-    [(0, 0, 25), *(pytest.param(seed, 80, 270, marks=pytest.mark.evidence) for seed in range(1, 6))],
+    [(0, 0, 25), *(pytest.param(seed, 20, 65, marks=pytest.mark.evidence) for seed in range(1, 21))],
 )
 async def test_joins_of_several_sources_give_the_same_results_as_duckdb(tmp_path, seed, shape_count, chain_count):
     clock = FakeClock(START_MS + SPAN_MS + 3_600_000)
@@ -362,6 +362,7 @@ async def test_joins_of_several_sources_give_the_same_results_as_duckdb(tmp_path
         for stage in ("live", "sealed"):
             await both.check(stage, shape_count)
             await both.check_chains(stage, chain_count)
-            await both.seal()
+            if stage == "live":
+                await both.seal()
     assert not both.mismatches, "\n".join(both.mismatches)
     assert both.counts["with_rows"] > 0.7 * 2 * chain_count, both.counts
