@@ -448,6 +448,8 @@ class SqlService:
             started = await executor.run(start)
         if fields is not None:
             warnings += await executor.run(lambda _: fields.finish_start(warnings, is_complete=started.first.is_last))
+        if not (matches or draft.needs_event_order or statement.columns is None or "_ts" in statement.columns):
+            warnings[:] = omit_mistimed(warnings)
         if warnings and is_description(statement):
             warnings[:] = [one.to_advice() for one in warnings]
         meta = _merge_metadata(self._node, [*by_topic.values()], started.pushed_count + len(latest), warnings)
@@ -628,7 +630,7 @@ async def _find_warnings(
         if topic in tables and statement.columns is not None and (schema := snapshot.scan_plan.schema) is not None:
             used.update(one for one in schema.attributes if one.lower() in statement.columns)
         found += await snapshot.find_warnings(None if topic in tables and statement.columns is None else used)
-    return found if matches or statement.columns is None or "_ts" in statement.columns else omit_mistimed(found)
+    return found
 
 
 def _keep_nanoseconds(parameters: Parameters, draft: Draft) -> Parameters:

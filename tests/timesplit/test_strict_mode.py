@@ -3,6 +3,7 @@
 import json
 import urllib.error
 import urllib.request
+import warnings
 from http.client import IncompleteRead
 
 import adbc_driver_flightsql.dbapi as adbc
@@ -12,7 +13,7 @@ import psycopg
 import pytest
 
 import timesplit
-from gateway.sql.fields import resolver
+from gateway.sql.fields import resolver, search
 from gateway.sql.fields.search import Limit
 from gateway.strict_mode import REJECTION, check_metadata
 from sharding.api.consistency import Freshness
@@ -23,6 +24,9 @@ from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 from tests.support.sql_clients import LISTENERS, REJECTIONS, connect_clients, get_address, run_command
 from timesplit import Record, Settings
+from timesplit.backups.expired_records import read_batches_from_runs
+from timesplit.clients.node_address import NodeTarget
+from timesplit.clients.node_client import NodeClient
 from timesplit.errors import DataWarning, UnreliableResultError
 
 T0 = 1_767_605_400_000
@@ -75,6 +79,7 @@ def test_the_other_queries_have_the_switch(node, words):
     assert run_command(node, words[0], "sales", *words[1:], "--no-strict")
 
 
+@pytest.mark.evidence
 def test_a_pattern_query_is_rejected(node):
     body = {"topic": "sales", "pattern": [{"step": "large", "where": "qty > 1"}], "within": "1s"}
     with pytest.raises(RuntimeError, match=r"400.*UNRELIABLE_RESULT"):
@@ -148,8 +153,16 @@ def test_an_unusable_event_time_affects_only_statements_that_use_it(node):
     fill(database := timesplit.connect(node.http), "untimed", configs={"event.time.path": "at"})
     with pytest.warns(DataWarning, match="event time"):
         assert database.sql("SELECT count(*) AS n FROM untimed").to_pylist() == [{"n": 12}]
-    with pytest.raises(UnreliableResultError, match="event time"):
-        database.sql("SELECT max(_ts) FROM untimed")
+    for measure in "max(_ts)", "last(_offset)", "last(rare)":
+        with pytest.raises(UnreliableResultError, match="event time"):
+            database.sql(f"SELECT {measure} FROM untimed")
+
+
+def test_a_backup_reads_the_records_of_a_topic_with_warnings(node):
+    fill(database := timesplit.connect(node.http), "saved", configs={"event.time.path": "at"})
+    with pytest.raises(UnreliableResultError):
+        database.events("saved", columns=["_ts", "_value"])
+    assert [*read_batches_from_runs(NodeClient(NodeTarget(node.http)), "saved", 0, 0, len(VALUES))]
 
 
 def test_a_materialized_view_keeps_running_and_its_readers_get_the_error(node):
@@ -180,10 +193,13 @@ def test_an_embedded_database_names_a_call_that_repairs_it(tmp_path):
 
 def test_a_fault_that_is_found_after_the_first_rows_fails_the_result(tmp_path, monkeypatch):
     monkeypatch.setattr(resolver, "SEARCHED", Limit(1, 1))
+    monkeypatch.setattr(search, "VERIFIED", Limit(1, 1))
     text = "SELECT range FROM range(3000000) UNION ALL SELECT qty FROM long"
     with timesplit.open(tmp_path) as database:
         database.create_topic("long")
         database.insert("long", [{"qty": 1}, Record(value=b"\xff"), {"qty": 1}])
+        with warnings.catch_warnings(action="error", category=DataWarning):
+            database.sql(text)  # The warnings that precede the rows do not have it.
         with pytest.raises(UnreliableResultError, match="unreadable"):
             database.sql(text, strict=True)
 
