@@ -114,6 +114,9 @@ class Fidelity:
             if (own := choose_unit(number := Decimal(text), self.number_unit)) is None:
                 return Loss(row, UNKNOWN_UNIT, None)
             self.number_unit = self.number_unit or (own if number else None)
+            if number % 1 and Decimal(repr(float(number))) == number:
+                # A double resolves no finer digit of a recent time, and nanoseconds would cost the type its zone.
+                number = round(number * 1_000_000 / own.per_second, 0) * own.per_second / 1_000_000
             cells[row] = math.floor(exact := number * field.cell_unit.per_second / own.per_second)
             if abs(cells[row]) > INT64_MAX:
                 return Loss(row, _CUT, to_text(field))
