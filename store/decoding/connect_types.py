@@ -39,8 +39,11 @@ CONNECT_TIMES: Final[Mapping[str, tuple[int, TimeUnit]]] = {
     "org.apache.kafka.connect.data.Timestamp": (MS_NS, TimeUnit.ms),
 }
 """The nanoseconds per written unit, and the precision."""
-INFINITE_TIMES: Final = {"infinity": 1, "-infinity": -1, "9223372036825200000": 1, "-9223372036832400000": -1}
-"""The signs of the values that Debezium writes for PostgreSQL's infinite times. The numbers are those of pgjdbc."""
+INFINITE_TIMES: Final = {
+    **dict.fromkeys(("infinity", "9223372036825200000", "9223372036854775807"), 1),
+    **dict.fromkeys(("-infinity", "-9223372036832400000", "-9223372036854775808"), -1),
+}
+"""The signs of Debezium's values for PostgreSQL's infinite times: text, pgjdbc's numbers, and the limits of int64."""
 INFINITE_DATES: Final = {"-622191234": 1, "-622191233": 1, "-2147472692": 1} | INFINITE_TIMES
 """The days of `infinity` overflow int32: in a snapshot, where they depend on the time zone, and in the log."""
 

@@ -49,11 +49,13 @@ _INSTANT: Final = re.compile(
     r"|(start|end|sent|received|created?|updated?) time|(last|next) (\w+ )*(time|sent|received|seen|updated))\b"
 )
 _SIZE: Final = re.compile(r"\b(bytes?|octets|bits|packets|pkts|size|counters?|[kmgt]i?b)\b")
+# A noun before "time" only says what the time belongs to, as in `size_changed_time`.
 _QUANTITY: Final = re.compile(
-    rf"{_SIZE.pattern}|^([rt]x|n|sz|in|io|up)$|\b(count|cnt|num|total|sum|avg|mean|amount|length|duration|elapsed"
-    r"|latency|uptime|lag|delay|\w{3,}[^su\W]s (sent|received|seen)"
+    rf"^([rt]x|n|sz|in|io|up)$|\b(({_SIZE.pattern}|count|cnt|num|amount|length)(?!.* time\b)|total|sum|avg|mean|elapsed"
+    r"|(duration|latency|uptime|lag|delay)(?! .+ time\b)|\w{3,}[^su\W]s (sent|received|seen)(?! time\b)"
     r"|(rows|records|tuples|threads|objects|connections) (created|updated|modified|started)"
-    r"|(response|cpu|gc|io|up|idle|busy|wait|trip) time|time (spent|taken|to|since|in(?! [mns])))\b"
+    r"|(response|cpu|gc|io|idle|busy|wait|trip|(^|(sys|system|host|server|process|device) )up) time"
+    r"|time (spent|taken|(to|since|in) (?!([mun]?s|utc|local)$|sec|milli|micro|nano)\w+))\b"
 )
 _INSTANT_OR_DURATION: Final = re.compile(
     r"\b(request|processing|exec|execution|run|query|load|read|write|connect|render|queue|service|user|system) time\b"

@@ -11,6 +11,7 @@ a probe shows something unusual.
 import json
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Final, NamedTuple, cast
@@ -35,6 +36,7 @@ ROUNDED: Final = "a double would round its long numbers, such as"
 _RESPELLED: Final = "it has text that would change as a number, such as"
 _CUT: Final = "no timestamp has both the range and the precision of its values, such as"
 UNKNOWN_UNIT: Final = "its unit is ambiguous"
+_JSON: Final = json.JSONDecoder(parse_int=str, parse_constant=int)  # It accepts any integer, and rejects NaN.
 _LONG_DECIMAL: Final = r"^[-+0. ]*[1-9](\.?[0-9]){15}"
 # Programs print a double with up to 17 digits, and not always with the closest ones.
 _LONG_NUMBER: Final = r"^([-+0. ]*[1-9](\.?[0-9]){17}|-?[0-9]{16,}$)"
@@ -72,7 +74,7 @@ class Fidelity:
     @property
     def is_numeric(self) -> bool:
         """Whether the statement needs numbers, rather than the way in which they are written."""
-        return Use.ARITHMETIC in self.use or self.use is Use.ORDER
+        return bool(self.use & (Use.ARITHMETIC | Use.NUMBER)) or self.use is Use.ORDER
 
     @property
     def _is_decimal(self) -> bool:
@@ -95,7 +97,7 @@ class Fidelity:
         if field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use:
             texts = column.dictionary or ()
             if next(_iter_matches(column, '^"'), None) is not None:
-                return replace(column, dictionary=[json.loads(one) if one[:1] == '"' else one for one in texts])
+                return replace(column, dictionary=[_unquote(one) if one[:1] == '"' else one for one in texts])
         self._was_long |= field.kind is AttributeType.LONG
         loss = self._find_rounded(field, column, probes[0]) if probes else None
         return loss or (self._find_respelled(field, column, *probes) if len(probes) > 1 else None) or column
@@ -133,7 +135,7 @@ class Fidelity:
             if not self._is_decimal and written == Decimal(f"{number:.{digit_count}g}"):
                 continue
             self.rounded, self.longest, self.is_identifier = text, max(text, self.longest or "", key=len), False
-            if not is_whole and self.use & ~Use.ORDER is Use.ARITHMETIC:
+            if not is_whole and self.use & ~(Use.ORDER | Use.NUMBER) is Use.ARITHMETIC:
                 continue
             may_be_long = is_whole and abs(written) <= INT64_MAX and not self._was_long
             return Loss(row, ROUNDED, replace(field, kind=AttributeType.LONG) if may_be_long else to_text(field))
@@ -144,6 +146,8 @@ class Fidelity:
         padded = r"^0[0-9]|\.[0-9]*0$" if self.is_identifier else "^0[0-9]"
         for row, _ in _iter_matches(quoted, padded):
             return Loss(row, _RESPELLED, to_text(field))
+        if Use.ORDER in self.use and Use.SPELLING not in self.use:
+            return None
         numbers = cast("list[float]", column.values.tolist())
         for row, text in _iter_matches(texts, NUMBER):
             own = text.removesuffix(".0"), quoted.is_null is None or not quoted.is_null[row]
@@ -157,6 +161,17 @@ class Fidelity:
 
 def to_text(field: Field) -> Field:
     return replace(field, kind=AttributeType.STRING, unit=None, is_lenient=True)
+
+
+def _unquote(quoted: str) -> str:
+    """Return the text of a JSON string. It keeps its quotes if it would otherwise equal another JSON value."""
+    text: str = json.loads(quoted)
+    try:
+        with suppress(RecursionError):
+            _JSON.decode(text)
+    except ValueError:
+        return text
+    return quoted
 
 
 def _list_finer(field: Field) -> list[Field]:

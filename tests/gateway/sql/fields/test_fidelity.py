@@ -67,6 +67,26 @@ async def test_an_unusual_value_is_kept(tmp_path, monkeypatch, limits):
         assert await topics.rows("SELECT count(DISTINCT firmware) * 1, max(price) FROM t") == [(2, 9.5)]
 
 
+async def test_mixed_numbers_are_text_only_where_their_spelling_counts(tmp_path):
+    results = {
+        "SELECT sum(if(k > 0, m, 0)) FROM t": (119.5,),
+        "SELECT coalesce(m, 0) FROM t WHERE k = 1": (9.5,),
+        "SELECT CASE WHEN k > 0 THEN m ELSE k END FROM t WHERE k = 1": (9.5,),
+        "SELECT mad(m) FROM t": (0.25,),
+        "SELECT max(m), count(m) FROM t WHERE m IS NOT NULL AND m <> 0": (100, 4),
+        "SELECT max(x) FROM (SELECT m AS x FROM t)": (100,),
+        "SELECT m FROM t ORDER BY m DESC LIMIT 1": (100,),
+        "SELECT m FROM t ORDER BY ALL DESC": (100,),
+        "SELECT m, count(*) FROM t WHERE k < 2 GROUP BY m ORDER BY m DESC": ("9.50", 1),
+        "SELECT coalesce(m, '') FROM t WHERE m LIKE '%.50' ORDER BY m": ("9.50",),
+        "SELECT count(DISTINCT m), count(DISTINCT doc) FROM t": (4, 4),
+    }
+    values = [(9.5, {"a": 1}), ("9.50", "12"), (10, 12), ("100", '"12"')]
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"k": k, "m": m, "doc": doc} for k, (m, doc) in enumerate(values)])
+        assert {text: (await topics.rows(text))[0] for text in results} == results
+
+
 async def test_suggested_declarations_read_times_in_the_right_unit(tmp_path, monkeypatch):
     monkeypatch.setattr(resolver, "SLOW_RECORDS_MIN", 1)
     usual = {"a_at": S * 1000, "b_at": json.loads(TEXT), "c_at": S + 0.000125}
@@ -120,6 +140,8 @@ async def test_debezium_arrays_and_infinite_times_are_converted(tmp_path, monkey
         "fixed": array(decimal("1.25"), decimal("-2.50")),
         "free": array(variable_decimal(f"{ID}.5")),
         "micro": temporal("MicroTimestamp", -9_223_372_036_832_400_000),
+        "low": temporal("MicroTimestamp", -(2**63)),
+        "high": temporal("NanoTimestamp", 2**63 - 1),
         "zoned": temporal("ZonedTimestamp", "infinity"),
     }
     schemas = {"registry": Registry(), "registered": SchemaCache(tmp_path / "s")}
@@ -128,6 +150,7 @@ async def test_debezium_arrays_and_infinite_times_are_converted(tmp_path, monkey
         await topics.produce("a", [avro(ORDERS[9], {"day": one}, 9) for one in days])
         for topic in "ta":
             assert await topics.rows(f"SELECT day::DATE::TEXT FROM {topic} ORDER BY _ts") == [*zip(days.values())]
+        assert await topics.rows("SELECT DISTINCT low::TEXT, high::TEXT FROM t") == [("-infinity", "infinity")]
         text = 'SELECT DISTINCT fixed, "fixed[1]", free, micro::TEXT, zoned > now() FROM t'
         assert await topics.rows(text) == [("[1.25,-2.50,null]", -2.5, f"[{ID}.5,null]", "-infinity", True)]
         assert await topics.warnings(text) == []
