@@ -22,6 +22,7 @@ REPORTED: Final = (
 """The settings that are sent as ParameterStatus."""
 STRICT: Final = "timesplit.strict"
 _DEFAULTS: Final = {STRICT: "off", "idle_in_transaction_session_timeout": "0", "lock_timeout": "0", **DEFAULT_SETTINGS}
+_ZONE: Final = _DEFAULTS["TimeZone"]
 _NAMES: Final = {name.lower(): name for name in _DEFAULTS}
 _BOOLEAN: Final = "on|off|true|false|yes|no|1|0"
 _DURATION: Final = r"([0-9]{1,10}) ?(ms|s|min|h|d)?"
@@ -53,13 +54,15 @@ class _Savepoint(NamedTuple):
 
 
 class SessionState:
-    """The mappings of values are replaced and never changed, so that savepoints can share them."""
+    """The mappings of values are replaced and never changed, so that savepoints can share them.
+
+    They have the time zone that the client requested, whereas `settings` has the one in effect.
+    """
 
     def __init__(self, user: str, *, is_strict: bool = False) -> None:
         self.is_failed = False
         self.process_id = 0
         self._user = user
-        self._ignored_zone = ""
         self._initial: Mapping[str, str] = {**_DEFAULTS, STRICT: "on"} if is_strict else _DEFAULTS
         self._committed = self._values = self._initial
         self._local_values: Mapping[str, str] = {}
@@ -76,7 +79,9 @@ class SessionState:
 
     @property
     def settings(self) -> Mapping[str, str]:
-        return {**self._values, **self._local_values} if self._local_values else self._values
+        if self._local_values or self._values["TimeZone"] != _ZONE:
+            return {**self._values, **self._local_values, "TimeZone": _ZONE}
+        return self._values
 
     @property
     def dialect(self) -> PostgresDialect:
@@ -91,10 +96,11 @@ class SessionState:
 
     def check_time_zone(self) -> None:
         """Raise PostgresError if a strict client expects its days to begin in another time zone."""
-        if self._ignored_zone and self.is_on(STRICT):
+        zone = self._local_values.get("TimeZone", self._values["TimeZone"])
+        if zone != _ZONE and self.is_on(STRICT):
             raise PostgresError(
                 SqlState.DATA_EXCEPTION,
-                f"{REJECTION} The connection requested the time zone {self._ignored_zone[:100]!r}, but statements run"
+                f"{REJECTION} The connection requested the time zone {zone[:100]!r}, but statements run"
                 " in UTC. Connect with UTC or send SET TIME ZONE 'UTC', and convert times with AT TIME ZONE.",
             )
 
@@ -119,8 +125,8 @@ class SessionState:
                 # Drivers send these from their environment, and follow the values that the server reports.
                 if name.lower() not in {"timezone", "client_encoding", "datestyle"}:
                     raise
-                if name.lower() == "timezone":
-                    self._ignored_zone = value
+                if name.lower() == "timezone" and value:
+                    self._values = {**self._values, "TimeZone": value}
                 if value.upper() != "SQL_ASCII":
                     notices.append(str(error))
         self._initial = self._committed = self._values
@@ -135,8 +141,6 @@ class SessionState:
         if (known := self.find_name(name)) is None:
             raise PostgresError(SqlState.UNKNOWN_SETTING, f"There is no setting {name!r}. SHOW ALL lists the settings.")
         value = self._initial[known] if value is None else _check_value(known, value)
-        if known == "TimeZone":
-            self._ignored_zone = ""
         if not is_local:
             self._values = {**self._values, known: value}
             self._local_values = {one: other for one, other in self._local_values.items() if one != known}

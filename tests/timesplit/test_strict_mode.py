@@ -122,6 +122,16 @@ async def test_a_time_zone_is_not_ignored(node):
             await connection.fetchval("SELECT max(hour(_ts)) FROM sales")
         await connection.execute("SET TIME ZONE 'UTC'")
         assert await connection.fetchval("SELECT max(hour(_ts)) FROM sales") == 9
+        for text in (
+            "RESET timezone",
+            "BEGIN; SET LOCAL TIME ZONE 'UTC'; SELECT n FROM range(1) r(n); COMMIT",
+            "BEGIN; SET TIME ZONE 'UTC'; ROLLBACK",
+            "SET TIME ZONE 'UTC'; RESET ALL",
+        ):
+            await connection.execute(text)
+            assert connection.get_settings().TimeZone == "UTC"
+            with pytest.raises(asyncpg.DataError, match="Asia/Tokyo"):
+                await connection.fetchval("SELECT max(hour(_ts)) FROM sales")
     finally:
         await connection.close()
 
