@@ -30,6 +30,7 @@ from sharding.streams.as_of_tokens import AsOfToken
 from sharding.topics.configs import get_int_config
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.inspection.fault_reports import find_fault_key
+from store.inspection.range_warnings import NOT_COUNTED
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
@@ -55,6 +56,8 @@ STEP_BYTES_MAX: Final = 16 << 20
 INLINE_BYTES_MAX: Final = 32 << 10
 """Encoding a result of this size takes about two milliseconds, which is less than the wait for a thread."""
 LIGHT_WIDTH_MS_MAX: Final = 600_000
+CHECKED_WIDTH_MS_MIN: Final = 1_000
+"""A range of this width is not halved because of unchecked records."""
 DIVISIBLE_S_MAX: Final = 10.0
 """The time limit for a range of several windows. A single one has the time limit of SQL."""
 REPAIR: Final = "To continue, run CREATE OR REPLACE MATERIALIZED VIEW."
@@ -80,6 +83,8 @@ class StepContext:
     lag_ms: int | None = None
     busy_s: float = 0.0
     light_width_ms: int = 0
+    was_unchecked: bool = False
+    """Whether even a short range had unchecked records, and so has every range since."""
 
     @asynccontextmanager
     async def take_turn(self) -> AsyncGenerator[None]:
@@ -313,9 +318,8 @@ class Step:
             raise StaleSnapshotError("The source's watermark has not reached the time of the step.")
         times, position = (max(span.first_ms, first_event_ms), span.end_ms), self.position
         warnings = [one for one in result.meta.warnings if one.affects_result and one.problem not in _UPSTREAM_STATES]
-        is_unchecked = any(one.problem == "unchecked" for one in warnings) and span.end_ms > position.complete_before_ms
-        if is_unchecked and self._is_divisible(TimeRange(first_ms=times[0], end_ms=times[1])):
-            raise QueryTooLargeError("The range has too many records to check them for faults.")
+        if span.end_ms > position.complete_before_ms:
+            self._check_counted(warnings, TimeRange(first_ms=times[0], end_ms=times[1]))
         if len(table := pa.Table.from_batches(batches, result.schema)):
             schema, bytes_max = self._view.schema, get_int_config(self._view.configs, "max.message.bytes")
             assert schema is not None, "A materialized view always has a schema."
@@ -331,6 +335,14 @@ class Step:
             mistyped = replace(mistyped.add(1, *times), count=max(mistyped.count + count, 1))
         self.position = replace(position, mistyped=mistyped)
         return token
+
+    def _check_counted(self, warnings: Sequence[TopicWarning], span: TimeRange) -> None:
+        """Raise QueryTooLargeError if a shorter range may leave no record unchecked."""
+        is_unchecked = any(one.cause == NOT_COUNTED for one in warnings)
+        is_wide = span.end_ms - span.first_ms > CHECKED_WIDTH_MS_MIN and self._is_divisible(span)
+        if is_unchecked and is_wide and not self._context.was_unchecked:
+            raise QueryTooLargeError("The range has too many records to check them for faults.")
+        self._context.was_unchecked = is_unchecked
 
     async def _count_faults(self, warnings: Sequence[TopicWarning], span: TimeRange) -> int:
         """Count the faults of a query, without those of events that an earlier step has read."""

@@ -1,7 +1,7 @@
 """Warnings about the faults in the time range that a query reads. They replace those of the sample."""
 
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from ..decoding.faults import Fault, split_key
 from ..model.schema import Schema
@@ -11,6 +11,9 @@ from .fault_reports import REPORTS, advise, diagnose_fault, find_fault_key, list
 from .samples import Sample
 from .topic_warnings import TopicWarning, format_percent
 from .value_counts import list_affected, list_sources
+
+NOT_COUNTED: Final = "their types were not counted when they were stored"
+"""The only cause of unchecked records that a shorter time range can remove."""
 
 
 class Example(NamedTuple):
@@ -121,9 +124,7 @@ def warn_uncounted(topic: str, schema: Schema | None, columns: Collection[str] |
     return [_make_unchecked_warning(topic, schema, names, "reading them failed, as the node's log explains")]
 
 
-def _make_unchecked_warning(
-    topic: str, schema: Schema, names: Sequence[str], cause: str = "their types were not counted when they were stored"
-) -> TopicWarning:
+def _make_unchecked_warning(topic: str, schema: Schema, names: Sequence[str], cause: str = NOT_COUNTED) -> TopicWarning:
     return TopicWarning(
         topic=topic,
         problem="unchecked",

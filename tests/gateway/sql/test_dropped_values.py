@@ -2,9 +2,11 @@
 
 import json
 import shlex
+from unittest.mock import Mock, patch
 
 import pytest
 
+from gateway.materialized.step_planner import StepBudget
 from sharding.api.topics import NewTopic
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.streams import warning_monitor
@@ -163,3 +165,21 @@ async def test_a_view_takes_shorter_steps_instead_of_leaving_records_unchecked(t
         await one.define(SUMS)
         await one.catch_up()
         assert (len(await one.rows()), await one.list_problems()) == (3, [])
+
+
+@pytest.mark.parametrize("is_failing", [False, True])
+async def test_a_view_keeps_its_pace_if_shorter_steps_check_no_more(tmp_path, monkeypatch, is_failing):
+    monkeypatch.setattr(seal_runner, "MISTYPED_COUNTS_FROM", 99)
+    monkeypatch.setattr(mistyped_counter, "RECORDS_MAX", 0)
+    if is_failing:
+        monkeypatch.setattr(mistyped_counter.MistypedCounter, "count", Mock(side_effect=OSError("unreadable")))
+    async with view_node(tmp_path) as one:
+        for ms in range(0, 20_000, 2_000):
+            await write(one, "t", [{"n": 1}, None], ms)
+        await one.time.seal(one.node.topics.get("t"))
+        await one.close_before(20_000)
+        with patch.object(StepBudget, "halve_range", autospec=True, side_effect=StepBudget.halve_range) as halve:
+            await one.define("SELECT _ts, n FROM t WHERE n = 1")
+            await one.catch_up()
+        assert (len(await one.rows()), halve.call_count) == (10, 0 if is_failing else 2)
+        assert await one.list_problems()
