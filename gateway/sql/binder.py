@@ -339,13 +339,14 @@ class _Binder:
             is_known = not any(one.relation.is_opaque for one in both.items)
             common = [one for one in names if left.find_column(one) and right.find_column(one)]
             names = common if is_known else [*names, _ANY_NAME]
-        merged, using = dict[str, Column](), list[Column]()
+        merged, using, partners = dict[str, Column](), list[Column](), list[Column]()
         for name in dict.fromkeys(map(fold_name, names)):
             sides = [one.find_column(name) or Column(name) for one in (left, right)]
+            partners.append(sides[0])
             using.append(sides[1])
             sides = {"RIGHT": sides[::-1], "SEMI": sides[:1], "ANTI": sides[:1]}.get(kind, sides)
             merged[name] = Column(sides[0].name, sides if kind in {"FULL", "OUTER"} else sides[:1], merged=sides)
-        before.query.joins.append(Join(node, right.items, using))
+        before.query.joins.append(Join(node, right.items, using, partners))
         both = left if kind in {"SEMI", "ANTI"} else both
         return both._replace(merged=[merged, *both.merged]) if merged else both
 

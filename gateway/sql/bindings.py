@@ -90,11 +90,12 @@ class Source:
 
 
 class Join(NamedTuple):
-    """`using` has the columns on the `right` that USING or NATURAL compares."""
+    """`using` has the columns on the `right` that USING or NATURAL compares with those in `partners`."""
 
     node: Json
     right: Sequence[Source]
     using: Sequence[Column]
+    partners: Sequence[Column]
 
 
 class Need(Enum):

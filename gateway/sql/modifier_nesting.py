@@ -4,9 +4,18 @@ from functools import reduce
 
 from .bindings import Binding, Relation
 from .draft import Draft
-from .expressions import get_integer, list_sort_keys
+from .expressions import (
+    NON_CONSTANT_CLASSES,
+    get_integer,
+    has_star,
+    is_aggregate,
+    is_constant,
+    list_sort_keys,
+    make_reference,
+    replace_node,
+)
 from .parser import list_misplaced_modifiers, make_select
-from .syntax_tree import Json, fold_name, get_bare_name, get_nodes, get_root
+from .syntax_tree import Json, fold_name, get_bare_name, get_nodes, get_root, walk
 
 
 def select_all(source: Json) -> Json:
@@ -35,10 +44,17 @@ def nest_misplaced_modifiers(draft: Draft) -> bool:
     for query in binding.queries if queries else ():
         if query in operands or list_sort_keys(get_nodes(query.node, "modifiers")):
             operands.update(query.operands)
-    if any(one in operands or not is_sorted_by_result(one, binding, _list_positions(one.node)[0]) for one in queries):
+    keys = {one: _list_inner_keys(one, binding, _list_positions(one.node)[0]) for one in queries}
+    if any(one in operands or not all(_can_select(key, one, binding) for key in keys[one]) for one in queries):
         return False
     for query in queries:
+        names = [f"(sort key {number})" for number in range(len(keys[query]))]
+        for key, name in zip(keys[query], names, strict=True):
+            get_nodes(query.node, "select_list").append(key | {"alias": name})
+            replace_node(key, make_reference(name))
         reduce(nest_query, reversed(_list_positions(query.node)), query.node)
+        if names:
+            get_nodes(query.node, "select_list")[0]["exclude_list"] = names
     return bool(queries)
 
 
@@ -48,11 +64,36 @@ def _list_positions(query: Json) -> list[int]:
     return [at for at, one in enumerate(get_nodes(query, "modifiers")) if id(one) in misplaced]
 
 
-def is_sorted_by_result(query: Relation, binding: Binding, start: int = 0) -> bool:
-    """Return whether the clauses from a position on sort only by the names or positions of result columns."""
+def is_sorted_by_result(query: Relation, binding: Binding) -> bool:
+    return not _list_inner_keys(query, binding, 0)
+
+
+def _list_inner_keys(query: Relation, binding: Binding, start: int) -> list[Json]:
+    """Return the sort keys, in the clauses from a position on, that need more than the result columns."""
     # Of two columns with one name, ORDER BY prefers the alias, whereas a subquery gives the name to the first.
     names = [] if query.is_opaque else [fold_name(one.name) for one in query.columns]
-    return all(
-        get_integer(key) is not None or (id(key) in binding.results and names.count(get_bare_name(key)) == 1)
-        for key in list_sort_keys(get_nodes(query.node, "modifiers")[start:])
+
+    def is_visible(node: Json) -> bool:
+        if node.get("class") not in NON_CONSTANT_CLASSES:
+            return not is_aggregate(node) and "schema" not in node and node.get("type") != "GROUPING_FUNCTION"
+        if not (name := get_bare_name(node)) or names.count(name) != 1:
+            return False
+        result = query.columns[names.index(name)]
+        return binding.resolve(node) in (result, *result.inputs)
+
+    keys = list_sort_keys(get_nodes(query.node, "modifiers")[start:])
+    return [
+        key for key in keys if get_integer(key) is None and (is_constant(key) or not all(map(is_visible, walk(key))))
+    ]
+
+
+def _can_select(key: Json, query: Relation, binding: Binding) -> bool:
+    """Return whether a sort key means the same in the select list, and changes neither rows nor names there."""
+    names = [fold_name(one.name) for one in query.columns if one.name]
+    return (
+        query.node.get("aggregate_handling") == "STANDARD_HANDLING"
+        and all(one.get("type") != "DISTINCT_MODIFIER" for one in get_nodes(query.node, "modifiers"))
+        and len(names) == len({*names})
+        and key["class"] not in {"COLLATE", "POSITIONAL_REFERENCE"}
+        and not (query.is_opaque or id(key) in binding.results or is_constant(key) or has_star(key))
     )

@@ -32,7 +32,7 @@ from .expressions import (
     wrap,
 )
 from .syntax_tree import Json, get_bare_name
-from .time_macros import TO_NANOSECONDS
+from .time_macros import TO_BOUND, TO_NANOSECONDS
 
 _IN_MICROSECONDS: Final = frozenset({
     "-", "age", "date_diff", "date_sub", "date_trunc", "datediff", "datesub", "datetrunc", "epoch_ms", "epoch_us",
@@ -58,7 +58,8 @@ def convert_times(draft: Draft) -> bool:
     times = _find_times(uses, draft)
     changes = [change for one in uses for change in _list_changes(one, times, draft.inputs)]
     for operand, target in changes:
-        wrap(operand, partial(make_call, target) if target == TO_NANOSECONDS else partial(make_cast, type_name=target))
+        is_macro = target in {TO_BOUND, TO_NANOSECONDS}
+        wrap(operand, partial(make_call, target) if is_macro else partial(make_cast, type_name=target))
     return bool(changes)
 
 
@@ -115,7 +116,7 @@ def _list_changes(use: Json, times: Mapping[int, bool], inputs: StatementInputs)
         return [(one, "TIMESTAMP") for one in own if times[id(one)]]
     if any(times[id(one)] for one in own):
         known = [one for one in operands if one["class"] != "PARAMETER" or one["identifier"] in inputs.parameters]
-        return [(one, TO_NANOSECONDS) for one in known if not times.get(id(one))]
+        return [(one, TO_NANOSECONDS if _is_choice(use) else TO_BOUND) for one in known if not times.get(id(one))]
     return [
         (one, "TIMESTAMPTZ") for one in others if own and not _is_choice(use) and read_text(one, inputs) is not None
     ]

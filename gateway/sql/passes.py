@@ -17,7 +17,7 @@ from .json_arguments import decode_json_arguments
 from .json_subscripts import check_subscripts
 from .modifier_nesting import nest_misplaced_modifiers
 from .nanosecond_times import convert_times
-from .numeric_text import keep_fractions, reject_rounded_text
+from .numeric_text import keep_fractions, keep_joined_fractions, reject_rounded_text
 from .parser import make_select
 from .pushdown.rewriting import push_down
 from .syntax_tree import get_nodes
@@ -44,6 +44,7 @@ PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
     (convert_times, ~Purpose.DEFINE),
     (read_header_members, _ALWAYS),
     (keep_fractions, ~Purpose.STEP),
+    (keep_joined_fractions, Purpose.RUN),
     (reject_rounded_text, ~Purpose.STEP),
     (check_text_order, Purpose.RUN),
     (order_first_and_last, ~Purpose.DESCRIBE),

@@ -8,7 +8,7 @@ A subquery or CTE that keeps a topic's rows passes the two columns on under hidd
 readers exclude. The push-down planner recognizes all of the rewritten forms.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from itertools import islice
@@ -23,7 +23,6 @@ from .expressions import (
     get_call_orders,
     get_function,
     get_string,
-    has_star,
     is_constant,
     is_grouped,
     iter_expressions,
@@ -33,6 +32,7 @@ from .expressions import (
     make_integer,
     make_reference,
 )
+from .hidden_columns import find_stars, hide_columns, nest_source
 from .modifier_nesting import is_sorted_by_result, make_subquery, nest_query, select_all
 from .parser import list_misplaced_modifiers
 from .pushdown.measures import BY_TIME_FUNCTIONS
@@ -41,7 +41,6 @@ from .pushdown.rules import find_repeated_nodes
 from .syntax_tree import Json, fold_name, get_node, get_nodes, get_path, get_strings, get_text, walk
 from .time_macros import EVENT_KEY
 
-_CLAUSES: Final = ("select_list", "where_clause", "group_expressions", "having", "qualify")
 _BY_ARGUMENT: Final = frozenset(
     (*BY_TIME_FUNCTIONS, "arg_min_null", "arg_max_null", "arg_min_nulls_last", "arg_max_nulls_last")
 )
@@ -58,6 +57,9 @@ _EXACT_TYPES: Final = frozenset((
     "datetime", "timestamp", "timestamp with time zone", "timestamp_ms", "timestamp_ns", "timestamp_us", "timestamptz",
     "timestamptz_ns", "text", "varchar",
 ))  # fmt: skip
+_UNNESTING: Final = frozenset(("generate_subscripts", "regexp_split_to_table", "unlist", "unnest"))
+_SERIES: Final = frozenset(("generate_series", "range", "unnest"))
+"""The table functions with one column, which has the function's name."""
 _DEFAULT_FRAME: Final[Json] = {"start": "UNBOUNDED_PRECEDING", "end": "CURRENT_ROW_RANGE"}
 _LATER_LEFT: Final = {
     "COMPARE_GREATERTHAN": True,
@@ -69,7 +71,7 @@ _LATER_LEFT: Final = {
 
 def order_first_and_last(draft: Draft) -> bool:
     """Order `first` and `last` by the time of their argument's topic, unless they or their input have an order."""
-    return any(map(_get_end, draft.binding.expressions)) and _Orderer(draft).rewrite(_Orderer.order_ends)
+    return any(map(_get_end, draft.binding.expressions)) and _Orderer(draft, "order").rewrite(_Orderer.order_ends)
 
 
 def nest_sorted_unions(draft: Draft) -> bool:
@@ -87,7 +89,7 @@ def nest_sorted_unions(draft: Draft) -> bool:
 
 
 def break_ties(draft: Draft) -> bool:
-    return _can_format(draft.binding) and _Orderer(draft).rewrite(_Orderer.break_ties)
+    return _can_format(draft.binding) and _Orderer(draft, "tie").rewrite(_Orderer.break_ties)
 
 
 def _can_format(binding: Binding) -> bool:
@@ -95,10 +97,13 @@ def _can_format(binding: Binding) -> bool:
 
 
 class _Orderer:
-    def __init__(self, draft: Draft) -> None:
+    def __init__(self, draft: Draft, label: str) -> None:
+        """`label` keeps the hidden names of one pass apart from those of another."""
+        self._label = label
         self._draft = draft
         self._binding = draft.binding
-        self._hidden: dict[Column | Relation, Sequence[str]] = {}
+        self._hidden: dict[Hashable, Sequence[str]] = {}
+        self._expands: dict[Relation, bool] = {}
         self._is_changed = False
 
     def rewrite(self, change: Callable[["_Orderer", Relation], None]) -> bool:
@@ -114,31 +119,80 @@ class _Orderer:
         for call in _list_calls(select):
             if not (name := _get_end(call)) or get_call_orders(call) or {"orders", "arg_orders", "distinct"} & {*call}:
                 continue
-            columns = (self._binding.columns.get(id(one)) or self._binding.receivers.get(id(one)) for one in walk(call))
+            columns = [
+                self._binding.columns.get(id(one)) or self._binding.receivers.get(id(one))
+                for one in walk(call)
+                if get_path(one)
+            ]
             named = [one.source for one in columns if one and one.source]
             # An aggregate of outer columns belongs to the outer query.
             own = [one for one in named if one.reader is select]
             sources = [*own, *select.sources] if own or not named else named
             # An outer join adds rows without a time, which are neither the first nor the last event.
             order = {"type": "ORDER_DEFAULT", "null_order": "NULLS FIRST" if name == "last" else "ORDER_DEFAULT"}
-            if orders := [order | {"expression": one} for one in self._find_time(sources)]:
+            keys = self._find_built_in(sources, TIME)
+            is_stored = all(one and all(each.stored for each in one.list_origins()) for one in columns)
+            if keys and not is_stored and any(self._is_expanding(one.relation) for one in select.sources):
+                keys += [key for one in EVENT_ORDER[1:] for key in self._find_built_in(sources, one)]
+                # Without a position, the rows of one event would tie, and `last` would return the first of them.
+                keys = [*keys, *position] if (position := self._find_position(select)) else []
+            if orders := [order | {"expression": one} for one in keys]:
                 is_window = call["class"] == "WINDOW"
                 call.update(
                     {"arg_orders": orders} if is_window else {"order_bys": {"type": "ORDER_MODIFIER", "orders": orders}}
                 )
 
-    def _find_time(self, sources: Sequence[Source]) -> list[Json]:
-        """Return the event time of the first source that has a topic's rows in no order of its own, or nothing."""
+    def _is_expanding(self, query: Relation) -> bool:
+        """Return whether some rows are the elements of a list, of a table function or of VALUES."""
+        if query not in self._expands:
+            self._expands[query] = False  # A recursive CTE reads itself.
+            inputs = [*query.operands, *(one.relation for one in query.sources)]
+            is_list = "function" in query.node or "values" in query.node or _unnests(query)
+            self._expands[query] = is_list or any(map(self._is_expanding, inputs))
+        return self._expands[query]
+
+    def _find_position(self, select: Relation) -> list[Json]:
+        """Return one key that orders the rows into which a FROM clause expands an event, or nothing."""
+        keys = [self._number_rows(one) for one in select.sources if self._is_expanding(one.relation)]
+        return [make_call("row", *(one[0] for one in keys))] if all(keys) else []
+
+    def _number_rows(self, source: Source) -> list[Json]:
+        query, node = source.relation, source.node
+        is_plain = bool(query.sources) and not _unnests(query) and not _aggregates(query)
+        if is_plain and (keys := self._pass_on(source, query, ["position"], self._find_position)):
+            return keys
+        if source not in self._hidden:
+            name, function = f"position ({self._label} {len(self._hidden)})", get_function(get_node(node, "function"))
+            aliases = get_strings(node, "column_name_alias") or [function]
+            if function in {"json_each", "json_tree"}:
+                name = "rowid"
+            elif function in _SERIES and node.get("with_ordinality") == "WITH_ORDINALITY":
+                name = [*aliases, "ordinality"][1]
+            elif not hide_columns([name], [source], self._binding):
+                return []
+            elif function in _SERIES:
+                node |= {
+                    "with_ordinality": "WITH_ORDINALITY",
+                    "alias": source.alias,
+                    "column_name_alias": [aliases[0], name],
+                }
+            else:
+                nest_source(source, _make_row_number() | {"alias": name})
+            self._hidden[source] = [name]
+        return [make_reference(name, source.alias) for name in self._hidden[source]]
+
+    def _find_built_in(self, sources: Sequence[Source], name: str) -> list[Json]:
+        """Return a built-in column of the first source that has a topic's rows in no order of its own, or nothing."""
 
         def find(query: Relation) -> list[Json]:
-            return [] if _aggregates(query) else self._find_time(query.sources)
+            return [] if _aggregates(query) else self._find_built_in(query.sources, name)
 
         for source in sources:
             queries = _list_operands(source.relation)
             if any(list_sort_keys(get_nodes(one.node, "modifiers")) for one in queries):
                 return []
-            if time := self._pass_on(source, source.relation, [TIME], find):
-                return time
+            if found := self._pass_on(source, (source.relation, name), [name], find):
+                return found
         return []
 
     def break_ties(self, select: Relation) -> None:
@@ -218,7 +272,7 @@ class _Orderer:
         return self._pass_on(source, results[0] if results else time, EVENT_ORDER[1:], find)
 
     def _pass_on(
-        self, source: Source, key: Column | Relation, stored: Sequence[str], find: Callable[[Relation], list[Json]]
+        self, source: Source, key: Hashable, stored: Sequence[str], find: Callable[[Relation], list[Json]]
     ) -> list[Json]:
         """Return references to built-in columns of a source. A subquery gets them from `find`, once for each key."""
         query = source.relation
@@ -228,8 +282,8 @@ class _Orderer:
             ]
         elif key not in self._hidden:
             self._hidden[key], operands = (), _list_operands(query)
-            names = [f"{name} (tie {len(self._hidden)})" for name in stored]
-            stars = [*map(self._find_stars, query.readers)]
+            names = [f"{name} ({self._label} {len(self._hidden)})" for name in stored]
+            stars = [find_stars(one, self._binding) for one in query.readers]
             if None in stars or not all(keeps_rows(one.node) for one in operands):
                 return []
             if not all((values := {one: find(one) for one in operands if not one.operands}).values()):
@@ -237,40 +291,10 @@ class _Orderer:
             for select, own in values.items():
                 items = (one | {"alias": name} for one, name in zip(own, names, strict=True))
                 get_nodes(select.node, "select_list").extend(items)
-            for star in {id(star): star for found in stars for star in found or ()}.values():
-                _exclude(star, names)
+            hide_columns(names, query.readers, self._binding)
             self._hidden[key] = names
         self._is_changed |= bool(self._hidden[key])
         return [make_reference(name, source.alias) for name in self._hidden[key]]
-
-    def _find_stars(self, source: Source) -> list[Json] | None:
-        """Return the stars that include a source's columns, or None if further columns could not be hidden."""
-        select, alias = source.reader.node, fold_name(source.alias) or "unnamed_subquery"
-        uses = {node.get("class") or node.get("type") for node, one in self._binding.whole_rows if one is source}
-        # A natural join of a query with itself would compare the hidden columns too.
-        is_repeated = sum(one.reader is source.reader for one in source.relation.readers) > 1
-        if uses - {"STAR", "JOIN"} or (is_repeated and "JOIN" in uses):
-            return None
-        if source not in source.reader.sources:
-            return []
-        expressions = [*iter_expressions([*map(select.get, _CLAUSES)], lambda _: False)]
-        ordering = [one for one in iter_expressions(select.get("modifiers"), lambda _: False) if "expr" in one]
-        items = {*map(id, get_nodes(select, "select_list"))}
-        # The alias of a pattern can refer to its groups.
-        has_groups = any("\\" in get_text(one, "alias") for one in expressions)
-        stars: dict[int, Json] = {}
-        for one in (*expressions, *ordering):
-            if one["class"] not in {"STAR", "POSITIONAL_REFERENCE"} or id(one) in stars:
-                continue
-            choice = get_node(one, "expr")
-            is_plain = one["class"] == "STAR" and ("columns" in one or id(one) in items)
-            if get_function(choice) == "list_filter" and has_star(choice):
-                stars |= {id(star): star for star in iter_expressions(choice) if star["class"] == "STAR"}
-            elif (get_string(choice) is not None and not has_groups) if choice else is_plain:
-                stars[id(one)] = one
-            elif get_function(choice) != "list_value":
-                return None
-        return [one for one in stars.values() if fold_name(get_text(one, "relation_name")) in {"", alias}]
 
     def _find_asof_condition(self, select: Relation, join: Join) -> Json:
         """Return the condition that keeps one of the rows between which an ASOF join cannot choose, or an empty node.
@@ -294,11 +318,23 @@ class _Orderer:
             if time and time.source is right and (keys := self._list_keys(select, time)):
                 partitions = [make_reference(one.name, right.alias) for one in columns]
                 order = {"type": "DESCENDING" if looks_back else "ASCENDING", "null_order": "ORDER_DEFAULT"}
-                rank = make_call("row_number") | _DEFAULT_FRAME | {"class": "WINDOW", "type": "WINDOW_ROW_NUMBER"}
-                del rank["order_bys"]
-                rank |= {"partitions": partitions, "orders": [order | {"expression": key} for key in keys]}
+                rank = _make_row_number() | {
+                    "partitions": partitions,
+                    "orders": [order | {"expression": key} for key in keys],
+                }
                 return {"class": "COMPARISON", "type": "COMPARE_EQUAL", "left": rank, "right": make_integer(1)}
         return {}
+
+
+def _make_row_number() -> Json:
+    call = make_call("row_number") | _DEFAULT_FRAME | {"class": "WINDOW", "type": "WINDOW_ROW_NUMBER"}
+    del call["order_bys"]
+    return call
+
+
+def _unnests(select: Relation) -> bool:
+    items = iter_expressions(select.node.get("select_list"))
+    return any(fold_name(get_text(one, "function_name")) in _UNNESTING for one in items)
 
 
 def _get_end(call: Json) -> str:
@@ -345,17 +381,6 @@ def _unwrap_time(expression: Json) -> Json:
             expression = arguments[1]
         else:
             return expression
-
-
-def _exclude(star: Json, names: Sequence[str]) -> None:
-    """Hide columns from a star. `COLUMNS('pattern')` cannot exclude any, so it becomes a filter of a star that can."""
-    if "expr" in star:
-        column, pattern = make_reference("name"), get_node(star, "expr")
-        test: Json = {"class": "LAMBDA", "type": "LAMBDA", "syntax_type": "LAMBDA_KEYWORD", "lhs": column}
-        test |= {"expr": make_call("regexp_matches", column, pattern)}
-        star["expr"] = make_call("list_filter", {"class": "STAR", "type": "STAR", "exclude_list": [*names]}, test)
-    else:
-        star["exclude_list"] = [*get_strings(star, "exclude_list"), *names]
 
 
 def _get_name(call: Json) -> str:

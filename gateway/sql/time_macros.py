@@ -6,6 +6,8 @@ EVENT_KEY: Final = "event_key"
 """Combines a time, a partition and an offset into one value that sorts in event order, or is null without a time."""
 TO_NANOSECONDS: Final = "utc_nanoseconds"
 """Converts any time to TIMESTAMP_NS in UTC. Unlike a cast, it respects the UTC offset of text."""
+TO_BOUND: Final = "nanosecond_bound"
+"""Does the same for a comparison. A finite time beyond the range of TIMESTAMP_NS becomes the nearest end of it."""
 _SORT_KEY: Final = "create_sort_key(t, 'asc nulls last', p, 'asc nulls last', o, 'asc nulls last')"
 _ANY_KEY: Final = f"(t, p, o) AS CASE WHEN t IS NOT NULL THEN {_SORT_KEY} END"
 _INFINITE_US: Final = f"CASE WHEN t > 'epoch' THEN {(1 << 63) - 1} WHEN t < 'epoch' THEN {1 - (1 << 63)} END"
@@ -15,7 +17,14 @@ time that an outer join has taken from its other side."""
 _NUMBER_KEY: Final = f"(coalesce(epoch_us(t), {_INFINITE_US})::HUGEINT * {1 << 64}) | {_POSITION}"
 """Cheaper than a sort key."""
 _FROM_TEXT: Final = "x::VARCHAR::TIMESTAMPTZ_NS::TIMESTAMP_NS"
+_LAST_NS: Final = (1 << 63) - 2
+_SATURATED: Final = (
+    f"CASE WHEN epoch_us(x::TIMESTAMPTZ) > {_LAST_NS // 1_000} THEN make_timestamp_ns({_LAST_NS})"
+    f" WHEN epoch_us(x::TIMESTAMPTZ) < epoch_us(DATE '1677-09-22') THEN make_timestamp_ns({-_LAST_NS})"
+    f" ELSE {TO_NANOSECONDS}(x) END"
+)
 TIME_MACROS: Final = (
     f"CREATE MACRO {EVENT_KEY}(t TIMESTAMPTZ, p, o) AS {_NUMBER_KEY}, (t TIMESTAMP, p, o) AS {_NUMBER_KEY}, {_ANY_KEY}",
     f"CREATE MACRO {TO_NANOSECONDS}(x) AS CASE typeof(x) WHEN 'VARCHAR' THEN {_FROM_TEXT} ELSE x::TIMESTAMP_NS END",
+    f"CREATE MACRO {TO_BOUND}(x) AS {_SATURATED}",
 )

@@ -19,6 +19,9 @@ NOON = "'2026-01-05T12:00:00-05:00'"
 MATCH = "ORDER BY _ts MEASURES a.{0} AS w PATTERN (a) DEFINE a AS _offset >= 0"
 IN_RANGE = "FROM t WHERE {0} >= '2026-01-01' AND {0} < '2026-02-01'"
 AS_FOR_EVENT_TIME = (
+    "SELECT count(*) FROM t WHERE {0} < '9999-12-31' AND {0} > DATE '0001-01-01' AND {0} < 'infinity'",
+    "SELECT {0} BETWEEN '1000-01-01' AND _ts + INTERVAL 900 years, {0} IN ('9999-12-31', NULL) FROM t",
+    f"(SELECT _offset FROM t WHERE {{0}} > {NOON} ORDER BY _ts LIMIT 4) ORDER BY -hour({{0}}) LIMIT 1",
     f"SELECT count(*) FROM t WHERE EXISTS (FROM range(1) WHERE {{0}} > {NOON})",
     f"SELECT count(*) FROM (SELECT * RENAME ({{0}} AS w) FROM t) WHERE w > {NOON}",
     f"SELECT count(*) FROM (SELECT COLUMNS('{{0}}') FROM t) WHERE {{0}} > {NOON}",

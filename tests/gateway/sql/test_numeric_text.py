@@ -26,6 +26,12 @@ RESULTS = {
     "qty = {}::VARCHAR FROM t": False,
     "nullif(word, 7) || nullif(qty, {}) FROM t": "6.57",
     "qty = x FROM t, (SELECT {} AS x)": False,
+    "count(*) FROM t JOIN (VALUES ({})) x(q) ON qty = q": 0,
+    "count(*) FROM t JOIN (VALUES ({}), ('7')) x(qty) USING (qty)": 1,
+    "count(*) FROM t, unnest([{}]) x(q) WHERE qty = q": 0,
+    "count(*) FROM t, (SELECT unnest([{}]) q) WHERE qty = q": 0,
+    "qty = [{}][1] OR 7 = string_split(word, ',')[1] OR 7 = word[1:3] FROM t": False,
+    "qty = trim({}) OR qty = r.a FROM t, (SELECT struct_pack(a := word) r FROM t)": False,
 }
 ROUNDED = ("coalesce(qty, {}) FROM t", "list_contains([qty], {}) FROM t", "{} IN (SELECT qty FROM t)", "1 LIMIT {}")
 
@@ -49,6 +55,27 @@ async def test_a_quoted_fraction_is_not_rounded(tmp_path):
                 await topics.rows(text)
         wrong = f"word = qty, word IN (7, 8), (_value->>'word') = 7, (_value->'price') <= 6, big = {2**63 - 2}"
         assert await topics.rows(f"SELECT {wrong}, qty = '65e-1', qty <> '7.0' FROM t") == [(False,) * 7]
+
+
+async def test_a_join_by_name_keeps_fractions_and_hexadecimal_text_still_matches(tmp_path):
+    texts, numbers = "(SELECT word q FROM t) a", "(SELECT qty q FROM t) b"
+    async with open_topics(tmp_path) as topics:
+        values = [{"word": word, "qty": qty, "q": qty} for word, qty in (("7", 7), ("6.5", 6), ("0x10", 16))]
+        await topics.produce("t", values, schema=SCHEMA)
+        for text, expected in {
+            "SELECT qty FROM t WHERE word = 16": [(16,)],
+            f"FROM {texts} JOIN {numbers} USING (q)": [("0x10",), ("7",)],
+            f"FROM {numbers} NATURAL JOIN {texts}": [(7,), (16,)],
+            f"SELECT a.*, b.* FROM {texts} LEFT JOIN {numbers} USING (q)": [("0x10", 16), ("6.5", None), ("7", 7)],
+            f"FROM {texts} ANTI JOIN {numbers} USING (q)": [("6.5",)],
+            f"SELECT first(t.q), count(*) FROM t JOIN {numbers} USING (q) JOIN {texts} USING (q)": [(7, 2)],
+            "FROM (SELECT qty + 0 q FROM t) NATURAL JOIN (SELECT trim(word) q FROM t)": [(7,), (16,)],
+            f"SELECT count(a) FROM (SELECT '7' q) a JOIN {numbers} USING (q)": [(1,)],
+            f"SELECT count(a) FROM {texts} JOIN {numbers} ON a.q = b.q": [(2,)],
+        }.items():
+            assert await topics.rows(f"{text} ORDER BY 1") == expected, text
+        with pytest.raises(InvalidQueryError, match="with ON"):
+            await topics.rows(f"SELECT count(a) FROM {texts} JOIN {numbers} USING (q)")
 
 
 async def test_the_step_of_a_stored_materialized_view_keeps_its_meaning(tmp_path):

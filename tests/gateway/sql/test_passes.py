@@ -41,6 +41,19 @@ ENDS = {
     "first(n), last(n) FROM (FROM t ORDER BY n DESC)": (9, 0),
     "first(n ORDER BY -n), last(n ORDER BY _ts DESC) FROM t": (9, 0),
     "first(c), last(c) FROM (SELECT count(*) AS c FROM t)": (10, 10),
+    "first(w), last(w) FROM (SELECT unnest([n + 5, 50, n]) w FROM t)": (5, 9),
+    "first(w), last(w) FROM (WITH c AS (SELECT unnest([{w: n + 5}, {w: n}], recursive := true) FROM t) FROM c)": (5, 9),
+    "first(w), last(w) FROM t, unnest([1, 2, 3]) v(w) WHERE n = 0": (1, 3),
+    "first(unnest), last(unnest) FROM t, unnest([n + 5, 50, n])": (5, 9),
+    "first(w + y), last(w + y) FROM (FROM t, unnest([n + 5, n]) v(w), range(3000) r(y))": (5, 3008),
+    "first(w), last(w * i) FROM t, unnest([n + 5, n]) WITH ORDINALITY v(w, i)": (5, 18),
+    "first(w), last(w) FROM t, (SELECT unnest([n + 5, 50, n]) w)": (5, 9),
+    "first(n + w), last(n + w) FROM t, (VALUES (2), (1)) v(w)": (2, 10),
+    "first(e.value::INT), last(e.value::INT) FROM t, json_each([n + 5, 50, n]::JSON) e": (5, 9),
+    "*, last(w) OVER () FROM (SELECT unnest([n + 5, n]) w FROM t) ORDER BY w LIMIT 1": (0, 9),
+    "* FROM ((SELECT first(n), last(n) FROM t GROUP BY n // 5 LIMIT 4) ORDER BY -sum(n) LIMIT 1)": (5, 9),
+    "* FROM ((SELECT n // 5 AS g, last(n) AS l FROM t GROUP BY ALL LIMIT 4) ORDER BY -l LIMIT 1)": (1, 9),
+    "* FROM ((SELECT n, last(n) OVER () FROM t ORDER BY n LIMIT 4) ORDER BY -t.n LIMIT 1)": (3, 9),
 }
 
 

@@ -255,8 +255,9 @@ async def test_a_rewritten_statement_never_loses_the_parentheses_around_a_limit(
             for clauses in ("LIMIT 4) OFFSET 2", "LIMIT 4) ORDER BY 1 DESC", "OFFSET 2) LIMIT 50%"):
                 assert await read(f"({rewritten} {clauses}") == await read(f"({plain} {clauses}") != []
             assert await read(f"({rewritten} LIMIT 3) ORDER BY _offset DESC") == [2, 1, 0]
+            assert await read(f"({rewritten} LIMIT 3) ORDER BY -_offset") == [2, 1, 0]
             with pytest.raises(InvalidQueryError, match="Use a subquery"):
-                await read(f"({rewritten} LIMIT 4) ORDER BY -_offset")
+                await read(f"({rewritten} LIMIT 4) ORDER BY -COLUMNS('_offset')")
         assert await read(f"SELECT * FROM ({rewritten} LIMIT 4) OFFSET 2") == [2, 3]
         assert await read(f"({rewritten} OFFSET 2) LIMIT 2") == [2, 3]
 
