@@ -28,9 +28,8 @@ SUMS = "SELECT time_bucket(INTERVAL 1 second, _ts) AS began, sum(n) AS n FROM t 
 class ViewNode:
     """Times are in milliseconds after `START_MS`. `views.scheduler.start()` makes the steps automatic."""
 
-    def __init__(self, node, queries, time=None):
-        self.node, self.sql, self.time = node, queries.sql, time
-        self.views = queries.views
+    def __init__(self, node, sql, time=None, views=None):
+        self.node, self.sql, self.time, self.views = node, sql, time, views
 
     async def create_source(self, name="t", attributes=ATTRIBUTES, partitions=2, configs=None):
         configs = {"lateness.ms": str(TIMESTAMP_MS_MAX), **(configs or {})}
@@ -100,7 +99,7 @@ class ViewNode:
 async def serve_views(node, folder, time=None):
     queries = wire_queries(Settings(data=str(folder)), node)
     try:
-        yield ViewNode(node, queries, time)
+        yield ViewNode(node, queries.sql, time, queries.views)
     finally:
         await queries.close()
 

@@ -15,7 +15,7 @@ from sharding.sync.record_codec import INFLATED_BYTES_MAX, decode_records
 from sharding.sync.record_reader import read_excerpt
 from store.encoding.compression import Compression
 from store.model.events import Record
-from store.records.batches import HEADER_BYTES, encode_batch, read_header, stamp_max_timestamp
+from store.records.batches import HEADER_BYTES, encode_batch, read_header, split_batches, stamp_max_timestamp
 from tests.support.node_cluster import wall_ms
 from tests.support.partitions import checked
 from tests.support.synced_nodes import numbered, synced_nodes
@@ -47,7 +47,8 @@ async def test_a_damaged_batch_blocks_the_channel_until_it_is_skipped(damage):
     read_batches = Shard.read_batches
 
     def read_damaged(*arguments):
-        batches = [bytearray(one) for one in read_batches(*arguments)]
+        joined = bytearray().join(read_batches(*arguments))
+        batches = [joined[at : at + header.length_bytes] for at, header in split_batches(joined)]
         for batch in batches:
             if read_header(batch).base_offset == 2:
                 damage(batch)
