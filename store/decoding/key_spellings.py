@@ -26,7 +26,7 @@ KEY_HEADER: Final = SCHEMA_ID_HEADERS[RecordPart.KEY]
 GUESSES_MAX: Final = 2_000
 _JSON_STARTS: Final = (b"{", b"[", b'"', b"\xef\xbb\xbf")
 _PLAIN_FORM: Final = rb'(?!\s*(?:[{\["]|\xef\xbb\xbf)|\0(?!\0{4}).{5}).*'
-_JSON_SCALAR: Final = re.compile(rb'(?P<name>"(?:[^"\\]|\\.)*+"\s*:)|(?P<text>"(?:[^"\\]|\\.)*+")|-?\d+')
+_JSON_SCALAR: Final = re.compile(rb'(?P<name>"(?>[^"\\]|\\.)*+"\s*:)|(?P<text>"(?>[^"\\]|\\.)*+")|-?\d+')
 _FORM_BYTES_MAX: Final = 4_096
 
 FieldSteps = tuple[str | int, ...]
