@@ -35,7 +35,10 @@ _HINTS: Final = (
         _BLOB_HINT + "decode(_key) LIKE 'dev%'.",
     ),
     (
-        re.compile(_TIME_AND_NUMBER.format(time="TIMESTAMP_NS", number=_NUMBER)),
+        re.compile(
+            _TIME_AND_NUMBER.format(time="TIMESTAMP_NS", number=_NUMBER)
+            + rf"|Conversion Error: Unimplemented type for cast \((?:{_NUMBER}) -> TIMESTAMP (?s:.*)nanosecond_bound\("
+        ),
         "To compare a timestamp(ns) column t with epoch nanoseconds, write epoch_ns(t) > 1792800000000000000.",
     ),
     (
