@@ -23,6 +23,7 @@ from store.records.retiming import PRODUCED_HEADER, retime_batch
 from store.runs.parquet_pages import list_pages
 from tests.fuzz.binary_values import binary_differences
 from tests.fuzz.dictionary_pages import dictionary_differences
+from tests.fuzz.fetches import fetch_differences
 from tests.fuzz.gathered_rows import gather_differences
 from tests.fuzz.group_folds import fold_differences, pass_invalid_arguments
 from tests.fuzz.json_paths import random_document, random_fields
@@ -116,6 +117,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
     yield from gather_differences(rng, compiled)
     yield from mask_differences(rng, compiled)
     yield from produce_differences(rng, compiled, _copy_exact)
+    yield from fetch_differences(rng, compiled, _copy_exact)
 
 
 def _batch(rng: random.Random) -> bytes:

@@ -30,13 +30,13 @@ def produce_differences(rng: random.Random, compiled: ModuleType, copy_exact: Co
         encoded = b"".join(produce.REQUEST_ENCODERS[version](make_request(rng, version)))
         for data in (encoded, encoded[: rng.randrange(len(encoded))], *(damaged(rng, encoded, 0) for _ in range(15))):
             frame = copy_exact(b"head" + data)
-            yield from _compare(compiled, data.hex(), compiled_produce.REQUEST_DECODERS[version], frame, 4)
+            yield from compare_twins(compiled, data.hex(), compiled_produce.REQUEST_DECODERS[version], frame, 4)
         for _ in range(5):
             response = _make_unusual(rng, make_response(rng))
-            yield from _compare(compiled, repr(response), compiled_produce.RESPONSE_ENCODERS[version], response)
+            yield from compare_twins(compiled, repr(response), compiled_produce.RESPONSE_ENCODERS[version], response)
     for _ in range(100):
-        batch = _make_batch(rng)
-        yield from _compare(compiled, batch.hex(), _validate, copy_exact(batch))
+        batch = make_batch(rng)
+        yield from compare_twins(compiled, batch.hex(), _validate, copy_exact(batch))
 
 
 def make_request(rng: random.Random, version: int) -> produce.ProduceRequest:
@@ -90,10 +90,10 @@ def _make_unusual(rng: random.Random, response: produce.ProduceResponse) -> prod
     return response
 
 
-def _make_batch(rng: random.Random) -> bytes:
+def make_batch(rng: random.Random) -> bytes:
     """Return a small batch, usually with a valid CRC and one changed header field or record."""
     rows = [
-        Record(offset, rng.randint(-99, 99), None, bytes(rng.choice((0, 10, 100, 700))))
+        Record(offset, rng.randint(-99, 99), rng.choice((None, b"", b"key")), bytes(rng.choice((0, 10, 100, 700))))
         for offset in range(rng.choice((1, 1, 2, 4)))
     ]
     producer = rng.choice((batches.NO_PRODUCER, batches.Producer(5, 0, 0, rng.random() < 0.5)))
@@ -121,7 +121,9 @@ def _validate(batch: memoryview) -> tuple:
         return checked, type(error)
 
 
-def _compare(compiled: ModuleType, subject: str, function: Callable[..., object], *arguments: object) -> Iterator[str]:
+def compare_twins(
+    compiled: ModuleType, subject: str, function: Callable[..., object], *arguments: object
+) -> Iterator[str]:
     outcomes = []
     for module in (compiled, None):
         with pytest.MonkeyPatch.context() as patch:
