@@ -52,6 +52,7 @@ from ..observability import logs
 from ..observability.readiness import find_leaderless
 from ..observability.security_warnings import find_security_warnings
 from .catch_up import wait_until_caught_up
+from .garbage_collection import pace_collections
 from .isolation import IsolationWatch
 from .listeners import Listeners
 from .worker_handoff import NOTHING_SHARED, SharedSockets
@@ -62,9 +63,6 @@ POLLS_PER_LOG_LINE = 250
 # The GIL switch interval. Python's default of 5 ms restarts whenever the event loop briefly releases the GIL, so next
 # to a busy loop the log writer thread waited up to 50 ms for each step.
 GIL_SWITCH_INTERVAL_S = 50e-6
-# The first exceeds the objects of a round of commits, which the default would scan and promote just before they die.
-# The others keep full collections from becoming rarer by the same factor.
-GC_THRESHOLDS = 20_000, 2, 2
 
 log = logging.getLogger("timesplit")
 
@@ -182,9 +180,9 @@ async def _run(node: Node, listeners: Listeners, must_stop: anyio.Event) -> None
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(listeners.probe.run)
         tasks.start_soon(listeners.monitor_certificate)
+        tasks.start_soon(pace_collections)
         # Objects created during startup live forever, so the garbage collector need not scan them again.
         gc.freeze()
-        gc.set_threshold(*GC_THRESHOLDS)
         gc.enable()
         if await run_unless(must_stop.wait, partial(wait_until_caught_up, node)):
             listeners.is_ready = True

@@ -183,6 +183,7 @@ class FetchOperation:
             topic = self._topics[cached.topic] = self._find_topic(cached.topic)
         if isinstance(topic, Exception):
             entry.error = topic
+            del topic  # The error's traceback keeps this frame.
             return entry
         entry.topic = topic
         try:
@@ -202,14 +203,14 @@ class FetchOperation:
         """Return the topic or the error to report. A client that may not read a name does not learn if it exists."""
         try:
             found = lookup_topic(self._node.topics, cached.name, cached.topic_id)
-            name = found.name
         except EXPECTED_ERRORS as error:
-            if cached.topic_id != ZERO_UUID:
-                return error
-            found, name = error, cached.name
+            return error if cached.topic_id != ZERO_UUID else self._find_denial(cached.name) or error
+        return self._find_denial(found.name) or found
+
+    def _find_denial(self, name: str) -> Exception | None:
         if not self._node.access.has_acls:
-            return found
-        return find_denial(self._context, Operation.READ, ResourceType.TOPIC, name) or found
+            return None
+        return find_denial(self._context, Operation.READ, ResourceType.TOPIC, name)
 
     def _open(self, entry: PartitionFetch, partition: PartitionApi) -> None:
         entry.partition = partition
@@ -473,6 +474,10 @@ class FetchOperation:
             parts = [b"".join(parts)]
         self._prepare_next_request()
         state.release(server.now_ms())
+        # An error's traceback refers to this operation, and that cycle would keep the records in memory.
+        self._topics.clear()
+        for entry in self._entries.values():
+            entry.error = None
         if self._started_ns:
             server.metrics.fetches.add(perf_counter_ns() - self._started_ns)
         return SlicedResponse(

@@ -1,11 +1,13 @@
 """Fetch: size limits, long polling, leader epochs and error codes."""
 
 import asyncio
+import gc
+import weakref
 from collections.abc import Callable
 
 import pytest
 
-from gateway.kafka.fetch.operation import INLINE_PARTITIONS_MAX
+from gateway.kafka.fetch.operation import INLINE_PARTITIONS_MAX, FetchOperation
 from gateway.kafka.settings import KafkaSettings
 from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sharding.api.cluster import NodeAddress
@@ -398,3 +400,19 @@ async def test_an_unknown_topic_id_gets_its_own_error_code() -> None:
         response = await client.call("fetch", 13, fetch_request(("never", 0, 0)))
         assert fetched(response)[0].error_code == 100
         assert bytes(response.responses[0].topic_id) == topic_id_of("never")
+
+
+@pytest.mark.parametrize("failing", [("t", 1, 9), ("t", 99, 0), ("absent", 0, 0)])
+async def test_a_failed_partition_leaves_no_cycle_that_holds_the_records(failing, monkeypatch):
+    operations, begin = [], FetchOperation.begin
+    monkeypatch.setattr(FetchOperation, "begin", lambda one: operations.append(weakref.ref(one)) or begin(one))
+    async with served() as listener:
+        client = await fill(listener, 1)
+        gc.disable()
+        try:
+            for _ in range(3):
+                good, bad = fetched(await client.call("fetch", 11, fetch_request(("t", 0, 0), failing)))
+                assert (count_batches(good), bool(bad.error_code)) == (1, True)
+            assert operations[0]() is None
+        finally:
+            gc.enable()
