@@ -107,7 +107,7 @@ class CommitPacer:
     def _end_when_drained(self, round_count: int, quiet_count: int) -> None:
         """End the round once `QUIET_ITERATIONS` of the loop had no arrival, so that a backlog is committed whole."""
         loop, quiet_count = asyncio.get_running_loop(), quiet_count + 1 if round_count == self._round_count else 0
-        if quiet_count <= QUIET_ITERATIONS and loop.time() < self._due_s + self._overtime_s:
+        if quiet_count <= QUIET_ITERATIONS and not self._is_awaited and loop.time() < self._due_s + self._overtime_s:
             loop.call_soon(self._end_when_drained, self._round_count, quiet_count)
             return
         held, self._held, self._ended_s, self._is_awaited = self._held, {}, loop.time(), False

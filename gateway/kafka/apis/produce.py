@@ -293,9 +293,10 @@ class _ProduceOperation(msgspec.Struct, eq=False):
         try:
             header = read_header(batch.content)
             self._check_not_overtaking(batch, partition, header)
-            return self.context.version >= ZSTD_FROM or header.codec is not Compression.ZSTD  # noqa: TRY300
+            is_zstd = header.codec is Compression.ZSTD
         except EXPECTED_ERRORS:
             return False
+        return self.context.version >= ZSTD_FROM or not is_zstd
 
     def _open_topic(
         self, topic_data: TopicProduceData, name: str, error: Exception | None

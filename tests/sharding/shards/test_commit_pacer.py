@@ -82,3 +82,18 @@ async def test_rounds_stay_short_and_small_while_a_writer_waits_for_them():
 async def test_a_few_wide_arrivals_are_held_only_on_a_busy_loop(load, is_paced):
     _, rate = await pace(load, count=50, pause_s=0.008)
     assert (rate < 100) == is_paced
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+async def test_a_backlog_extends_a_round_unless_a_writer_waits(is_awaited):
+    pacer, _ = await pace(0.9)
+    await asyncio.sleep(4 * BUSY_ROUND_S)
+    is_ended = asyncio.Event()
+    assert pacer.hold(is_ended.set, 1, 100, 0)
+    if is_awaited:
+        pacer.shorten_rounds()
+    await asyncio.sleep(ROUND_S_MIN)
+    for _ in range(10):
+        pacer.count_arrivals(is_ended.set, range(20), 20, 0)
+        await asyncio.sleep(0)
+    assert is_ended.is_set() == is_awaited
