@@ -13,6 +13,8 @@ COMMANDS_PER_PARTITION = 128
 # For the same reason, a large state allows one command for this many bytes that a checkpoint processes.
 COST_BYTES_PER_COMMAND = 512
 PAUSE_S = 1.0
+# On a busy node, encoding gets this share of a core for up to `PAUSE_S`. At full speed, it would stall the loop.
+PACED_SHARE = 0.1
 
 
 class CheckpointSchedule:

@@ -49,6 +49,11 @@ class CommitPacer:
         self._arrival_count = self._batch_count = self._round_count = self._stalled_count = 0
         self._partitions: set[Hashable] = set()
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether small batches keep the event loop busy."""
+        return self._is_pacing and self._overtime_s > 0
+
     def count_arrivals(
         self, propose: Callable[[], None], partitions: Iterable[Hashable], count: int, overlap_count: int
     ) -> None:

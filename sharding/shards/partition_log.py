@@ -103,6 +103,12 @@ class PartitionLog:
         """The offset below which all transactions have ended."""
         return self.chain.stable_end
 
+    def measure_growth(self) -> int:
+        """Return the sum of the open split's records and KiB, or -1 unless all of them are stable."""
+        if (chain := self._shard.state.chains.get(self._key)) is None or chain.transactions.has_records:
+            return -1
+        return (split := chain.splits[-1]).record_count + (split.size_bytes >> 10)
+
     def measure_bytes(self, offset: int, end_offset: int) -> int:
         """Return the stored size of a range of batches, or 0 if it begins in a pack."""
         return self.chain.index.size_from(offset, end_offset)

@@ -44,6 +44,7 @@ import anyio.to_thread
 import msgspec
 import numpy as np
 
+from oscompat.threads import DutyCycle
 from raft.errors import EntryTooLargeError, GroupStoppedError, LogBusyError, LogFullError, RaftError
 from raft.errors import NotLeaderError as RaftNotLeaderError
 from raft.interfaces import Buffer, GroupId, Index, LogPosition, NodeId, RaftGroup, Role, RoleChange, Term
@@ -68,7 +69,7 @@ from ..errors import (
     UnknownPartitionError,
 )
 from ..runtime.histogram import LatencyHistogram
-from .checkpoint_schedule import CheckpointSchedule
+from .checkpoint_schedule import PACED_SHARE, PAUSE_S, CheckpointSchedule
 from .commands.append import Append, execute_appends
 from .commands.clock import RecordArrivalTime
 from .commands.command import COMMAND_HEAD, Command, CommandPosition
@@ -345,11 +346,11 @@ class Shard:
     def _checkpoint(self) -> None:
         # The group may have stopped since the checkpoint was scheduled.
         if not self._is_closing and not self.group.is_stopped:
-            self.save_checkpoint()
+            self.save_checkpoint(is_paced=self._pacer is not None and self._pacer.is_busy)
 
-    def save_checkpoint(self) -> None:
+    def save_checkpoint(self, *, is_paced: bool = False) -> None:
         """Save a checkpoint, so that a restart replays only later entries. Do not call this during `apply`."""
-        captured = self.state.capture()
+        captured = self.state.capture(DutyCycle(PACED_SHARE, PAUSE_S).pause) if is_paced else self.state.capture()
         self._checkpoints.on_saved(len(self.state.chains), captured.cost_bytes)
         self.group.save_checkpoint(captured.encode)
 

@@ -449,8 +449,11 @@ class ShardState:
     def snapshot(self) -> bytes:
         return self.capture().encode()
 
-    def capture(self) -> CapturedState:
-        """Capture the state for a checkpoint. Its large parts are immutable or append-only, and are encoded later."""
+    def capture(self, pause: Callable[[], None] = lambda: None) -> CapturedState:
+        """Capture the state for a checkpoint. Its large parts are immutable or append-only, and are encoded later.
+
+        The thread that encodes them calls `pause` before each.
+        """
         splits = [split.capture() for split in self.splits()]
         sections = {section.NAME: state for section in self._sections.values() if (state := section.snapshot())}
         indexes = [(key, chain.index, len(chain.index)) for key, chain in self.chains.items()]
@@ -491,10 +494,10 @@ class ShardState:
         def encode() -> bytes:
             """Encode a `_Checkpoint` in pieces, because msgspec holds the GIL, whereas a large `join` releases it."""
             pack = msgspec.msgpack.encode
-            packed = [pack(_IndexState(*key, index.snapshot(row_count))) for key, index, row_count in indexes]
+            packed = [pause() or pack(_IndexState(*key, index.snapshot(count))) for key, index, count in indexes]
             fields = [
                 [pack(CHECKPOINT_VERSION)],
-                [encode_array_head(len(splits)), *(encode_split() for encode_split in splits)],
+                [encode_array_head(len(splits)), *(pause() or encode_split() for encode_split in splits)],
                 [pack(sections)],
                 [encode_array_head(len(packed)), *packed],
                 [bytes(clocks.encode(clock_count))],

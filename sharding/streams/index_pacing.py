@@ -11,6 +11,8 @@ from typing import Final
 PARTITION_WEIGHT_MAX: Final = 8_192
 BUSY_WEIGHT: Final = 512
 """A topic is busy once its deferred records weigh this much."""
+UNWEIGHED_MAX: Final = 384
+"""A topic can gain this much weight unnoticed, which saves weighing its partitions after most small commits."""
 DEFERRAL_S_MAX: Final = 5.0
 BUSY_DEFERRAL_S_MAX: Final = 0.1
 DEFERRED_WAIT_S_MAX: Final = 0.25

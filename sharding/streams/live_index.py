@@ -51,7 +51,7 @@ from store.runs.predicate_pushdown import KEY
 
 from ..errors import OffsetNotAvailableError
 from ..shards.aborted_transactions import HiddenBatches
-from .index_pacing import DEFERRED_WAIT_S_MAX, PARTITION_WEIGHT_MAX, IndexPacer, weigh_records
+from .index_pacing import DEFERRED_WAIT_S_MAX, PARTITION_WEIGHT_MAX, UNWEIGHED_MAX, IndexPacer, weigh_records
 from .views.emission import LiveEmission
 from .views.rank_ranges import RankRange
 
@@ -83,6 +83,7 @@ class PartitionReader(Protocol):
         self, offset: int, bytes_max: int, end_offset: int | None = None
     ) -> list[tuple[memoryview, BatchHeader]]: ...
     def try_locate_tail(self, offset: int) -> RecordPositions | None: ...
+    def measure_growth(self) -> int: ...
     def measure_bytes(self, offset: int, end_offset: int) -> int: ...
     def find_hidden(self, offset: int, end_offset: int) -> HiddenBatches: ...
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]: ...
@@ -175,6 +176,8 @@ class LivePartition:
         # The end of the records that may not be deferred any longer, and of all those that ever were deferred.
         self.due_offset = 0
         self.deferred_offset = 0
+        # While the partition is deferred, it is not weighed again for these values of `measure_growth`.
+        self.negligible = range(0)
         self._registered = registered
         self._sealed = sealed
         self.first_offset = start_offset
@@ -561,6 +564,8 @@ class LiveTopic:
         partition = self.partitions[number]
         if partition.log.exists:
             partition.due_offset = partition.log.stable_offset
+        if partition.negligible:
+            partition.deferred_offset, partition.negligible = partition.due_offset, range(0)
         self._pacer.remove(number)
         self._due.add(number)
         self._scheduled.add(number)
@@ -577,9 +582,10 @@ class LiveTopic:
         """Handle a change of a partition's log. This runs for every commit, and usually does not wake the indexer."""
         if (number := partition.partition) in self._scheduled:
             return
-        if not partition.log.exists or (number == 0 and self._find_next_tick() is not None):
+        is_negligible = partition.log.measure_growth() in partition.negligible
+        if not (is_negligible or partition.log.exists) or (number == 0 and self._find_next_tick() is not None):
             self.mark_due(number)
-        else:
+        elif not is_negligible:
             self._schedule(partition)
 
     def _find_next_tick(self) -> Tick | None:
@@ -601,6 +607,9 @@ class LiveTopic:
             self.end_deferral()
             return
         partition.deferred_offset = end
+        if (growth := partition.log.measure_growth()) >= 0:
+            step = min(UNWEIGHED_MAX // len(self.partitions), PARTITION_WEIGHT_MAX - weight)
+            partition.negligible = range(growth, growth + step)
         if delay_s < self._deferral_s:
             self._cancel_timer()
             self._deferral_end, self._deferral_s = loop.call_later(delay_s, self.end_deferral), delay_s

@@ -380,7 +380,7 @@ class OffsetIndex:
         columns = np.frombuffer(joined, np.int64).reshape(-1, end - first)
         differences = columns.astype("<i8")
         differences[:, 1:] -= columns[:, :-1]
-        return compress(Compression.ZSTD, differences.tobytes())
+        return compress(Compression.ZSTD, differences.tobytes(), is_fast=end - first < CHUNK_ROWS)
 
     def _unpack(self, snapshot: bytes, position: int, rows: int) -> int:
         """Append the rows of the snapshot chunk at `position`, and return the position of the next chunk."""

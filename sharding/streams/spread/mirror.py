@@ -117,6 +117,9 @@ class RemotePartitionLog:
     def try_locate_tail(self, offset: int) -> None:
         del offset
 
+    def measure_growth(self) -> int:
+        return -1
+
     def measure_bytes(self, offset: int, end_offset: int) -> NoReturn:
         raise AssertionError(f"A remote partition has no batches: {offset=}, {end_offset=}.")
 

@@ -4,8 +4,10 @@ import asyncio
 
 import pytest
 
+from oscompat.threads import DutyCycle
 from sharding.api.topics import NewTopic
 from sharding.runtime.loop_load import LoopLoad
+from sharding.shards import checkpoint_schedule
 from sharding.shards.commit_pacer import (
     BUSY_ROUND_S,
     HELD_BATCHES,
@@ -68,6 +70,7 @@ async def pace(load, *, count=1, pause_s=0.002, is_awaited=False):
 async def test_rounds_follow_the_load_and_hold_only_small_batches(load, round_s):
     pacer, rate = await pace(load)
     assert rate == pytest.approx(1 / round_s, rel=0.2)
+    assert load == 0.3 or pacer.is_busy == (load > 0.3)
     queues = [(200, 200_000, 0), (HELD_BATCHES_MAX, 200_000, 0), (200, 200_000, 80_000)]
     assert [pacer.hold(list, *queue) for queue in queues] == [True, False, False]
 
@@ -97,3 +100,16 @@ async def test_a_backlog_extends_a_round_unless_a_writer_waits(is_awaited):
         pacer.count_arrivals(is_ended.set, range(20), 20, 0)
         await asyncio.sleep(0)
     assert is_ended.is_set() == is_awaited
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+async def test_a_scheduled_checkpoint_is_paced_only_on_a_busy_node(monkeypatch, is_busy):
+    pauses = []
+    monkeypatch.setattr(CommitPacer, "is_busy", is_busy)
+    monkeypatch.setattr(DutyCycle, "pause", lambda _: pauses.append(1))
+    monkeypatch.setattr(checkpoint_schedule, "COMMANDS_MAX", 1)
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=4))
+        await cluster.append("t", b"x")
+        await asyncio.sleep(2 * checkpoint_schedule.PAUSE_S)
+        assert bool(pauses) == is_busy

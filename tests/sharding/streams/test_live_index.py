@@ -315,8 +315,8 @@ async def deferring(monkeypatch):
 
 @pytest.mark.parametrize("cause", ["query", "tick", "seal", "records", "bytes", "timer"])
 async def test_records_are_deferred_until_they_are_needed_or_reach_a_limit(monkeypatch, cause) -> None:
+    monkeypatch.setattr(live_index, "PARTITION_WEIGHT_MAX", 5)
     async with deferring(monkeypatch) as (node, topic, _):
-        monkeypatch.setattr(live_index, "PARTITION_WEIGHT_MAX", 5)
         if cause == "query":
             await topic.partitions[1].wait_indexed(2)
         elif cause == "tick":
@@ -336,7 +336,8 @@ async def test_records_are_deferred_until_they_are_needed_or_reach_a_limit(monke
 
 @pytest.mark.parametrize("is_due", [False, True])
 async def test_an_eventual_read_sees_deferred_records_even_if_they_have_just_become_due(monkeypatch, is_due) -> None:
-    async with deferring(monkeypatch) as (_, topic, _):
+    async with deferring(monkeypatch) as (node, topic, _):
+        await node.append(1, [3])  # This is too little to be weighed.
         if is_due:
             topic.end_deferral()
         await topic.index_deferred()
