@@ -346,7 +346,7 @@ class _Binder:
             using.append(sides[1])
             sides = {"RIGHT": sides[::-1], "SEMI": sides[:1], "ANTI": sides[:1]}.get(kind, sides)
             merged[name] = Column(sides[0].name, sides if kind in {"FULL", "OUTER"} else sides[:1], merged=sides)
-        before.query.joins.append(Join(node, right.items, using, partners))
+        before.query.joins.append(Join(node, left.items, right.items, using, partners))
         both = left if kind in {"SEMI", "ANTI"} else both
         return both._replace(merged=[merged, *both.merged]) if merged else both
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple
 
-from .expressions import make_reference
-from .syntax_tree import Json, walk
+from .expressions import has_star, make_reference
+from .syntax_tree import Json, get_nodes, walk
 from .tables import TopicColumn
 
 
@@ -93,6 +93,7 @@ class Join(NamedTuple):
     """`using` has the columns on the `right` that USING or NATURAL compares with those in `partners`."""
 
     node: Json
+    left: Sequence[Source]
     right: Sequence[Source]
     using: Sequence[Column]
     partners: Sequence[Column]
@@ -171,6 +172,11 @@ class Binding:
     @property
     def expressions(self) -> Iterator[Json]:
         return (one for query in self.queries for one in query.expressions)
+
+    def list_unnamed(self) -> list[Json]:
+        """Return the select items that are named after their text. An alias would rename every column of a star."""
+        items = (item for one in self.queries for item in get_nodes(one.node, "select_list"))
+        return [one for one in items if "alias" not in one and "column_names" not in one and not has_star(one)]
 
     def resolve(self, expression: Json) -> Column | None:
         return self.results.get(id(expression)) or self.columns.get(id(expression))

@@ -80,12 +80,12 @@ class Databases:
     def connect(self, sandbox: Sandbox) -> Generator[duckdb.DuckDBPyConnection]:
         """Open a connection that can read only the sandbox's folders. Raises: MemoryError, duckdb.Error."""
         room_bytes, sandbox = sandbox.room_bytes, replace(sandbox, room_bytes=0)
-        if sandbox.folders is None:
+        if sandbox.folders is None and not sandbox.is_serial:
             with self._unrestricted.connect(room_bytes) as cursor:
                 yield cursor
             return
         with self._lock:
-            database = self._restricted.pop(sandbox, None) or self._open_restricted(sandbox.folders)
+            database = self._restricted.pop(sandbox, None) or self._open_restricted(sandbox)
             self._restricted[sandbox] = database
             self._use_counts[sandbox] += 1
         try:
@@ -99,18 +99,19 @@ class Databases:
     def close_idle(self, keep_count: int) -> None:
         """Close unused databases, except the latest one of each of the `keep_count` most recent users."""
         with self._lock:
-            latest = {sandbox.user: sandbox for sandbox in self._restricted}
+            latest = {(sandbox.user, sandbox.is_serial): sandbox for sandbox in self._restricted}
             idle = [sandbox for sandbox in reversed(self._restricted) if sandbox not in self._use_counts]
-            retained = [sandbox for sandbox in idle if latest[sandbox.user] == sandbox][:keep_count]
+            retained = [one for one in idle if latest[one.user, one.is_serial] == one][:keep_count]
             for sandbox in set(idle).difference(retained):
                 self._restricted.pop(sandbox).connection.close()
                 adjust_memory_limit(-self._overhead_bytes)
 
-    def _open_restricted(self, folders: Iterable[str]) -> _Database:
+    def _open_restricted(self, sandbox: Sandbox) -> _Database:
         adjust_memory_limit(self._overhead_bytes)
         try:
             # The asynchronous I/O threads serve remote files, and each would reserve another stack.
-            paths, config = [self._folder / name for name in folders], self._config | {"async_threads": 0}
+            config = self._config | {"async_threads": 0} | ({"threads": 1} if sandbox.is_serial else {})
+            paths = [self._folder] if sandbox.folders is None else [self._folder / name for name in sandbox.folders]
             return _Database(paths, config, next(self._spill_folders), self._restricted_share)
         except BaseException:
             adjust_memory_limit(-self._overhead_bytes)

@@ -66,6 +66,9 @@ class Draft:
     pushdown: Pushdown = field(default_factory=lambda: Pushdown([], []))
     warnings: list[TopicWarning] = field(default_factory=list[TopicWarning])
     needs_event_order: bool = False
+    orders_quoted_numbers: bool = False
+    topic_binding: Binding = field(default_factory=Binding)
+    """The last binding before push-down replaces topics, if the statement orders quoted numbers."""
 
     @property
     def tree(self) -> Json:
@@ -75,6 +78,21 @@ class Draft:
     def binding(self) -> Binding:
         self.current_binding = self.current_binding or bind_names(self.tree, self.schemas, self.others)
         return self.current_binding
+
+    def warn(self, table: str, column: str, cause: str, message: str) -> None:
+        warning = TopicWarning(
+            topic=self.statement.tables[table],
+            problem="mistyped",
+            attribute=column,
+            columns=[column],
+            count=0,
+            total=0,
+            partition=-1,
+            offset=-1,
+            cause=cause,
+            message=message,
+        )
+        self.warnings += [] if warning in self.warnings else [warning]
 
     def list_tables(self) -> dict[str, pa.Schema]:
         tables = {name: self.matches[name].schema if name in self.matches else view_schema() for name in self.others}
@@ -112,9 +130,17 @@ class Draft:
             self.connection.run(f"DROP TABLE IF EXISTS {quote_name(name)}")
         return plan
 
-    def find_quoted_numbers(self, expressions: Iterable[Json | Column]) -> dict[Fidelity, str]:
+    def has_quoted_numbers(self) -> bool:
+        fields = self.fields
+        return fields is not None and any(
+            fields.find_quoted_numbers(table, one) for table in self.schemas for one in fields.get_fields(table)
+        )
+
+    def find_quoted_numbers(
+        self, expressions: Iterable[Json | Column], binding: Binding | None = None
+    ) -> dict[Fidelity, str]:
         """Return the undeclared text fields of numbers whose values these expressions may have, with names."""
         if (fields := self.fields) is None:
             return {}
-        names = list_stored(expressions, self.binding)
+        names = list_stored(expressions, binding or self.binding)
         return {found: name for table, name in names if (found := fields.find_quoted_numbers(table, name))}

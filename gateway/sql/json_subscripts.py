@@ -7,7 +7,6 @@ it is an error.
 from typing import Final
 
 from store.errors import InvalidQueryError
-from store.inspection.topic_warnings import TopicWarning
 from store.model.schema import AttributeType
 
 from .bindings import Binding, Column
@@ -35,23 +34,8 @@ def check_subscripts(draft: Draft) -> bool:
         )
         if draft.purpose is Purpose.DEFINE or (draft.fields is not None and stored in draft.fields.get_fields(table)):
             raise InvalidQueryError(message)
-        draft.warnings.append(_make_warning(topic, stored, cause, message))
+        draft.warn(table, stored, cause, message)
     return False
-
-
-def _make_warning(topic: str, column: str, cause: str, message: str) -> TopicWarning:
-    return TopicWarning(
-        topic=topic,
-        problem="mistyped",
-        attribute=column,
-        columns=[column],
-        count=0,
-        total=0,
-        partition=-1,
-        offset=-1,
-        cause=cause,
-        message=message,
-    )
 
 
 def _find_list_operand(expression: Json, binding: Binding) -> Column | None:

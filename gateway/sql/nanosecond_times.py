@@ -20,7 +20,7 @@ from store.limits.nonblocking import before_long_work
 from store.model.schema import AttributeType
 
 from .bindings import Column
-from .constant_times import StatementInputs, get_arguments, read_text
+from .constant_times import StatementInputs, fold_timestamp_us, get_arguments, read_text
 from .draft import Draft
 from .expressions import (
     CHOOSING_FUNCTIONS,
@@ -31,6 +31,7 @@ from .expressions import (
     make_cast,
     wrap,
 )
+from .fields.uses import list_stored
 from .syntax_tree import Json, get_bare_name
 from .time_macros import TO_BOUND, TO_NANOSECONDS
 
@@ -41,8 +42,27 @@ _IN_MICROSECONDS: Final = frozenset({
 """The functions that fail on nanoseconds, or on a mix of them and zoned times."""
 _PRECISE: Final = "TIMESTAMP_NS"
 _ZONED: Final = "TIMESTAMP WITH TIME ZONE"
+_PRECISE_RANGE_US: Final = range(-(1 << 63) // 1_000, (1 << 63) // 1_000)
 PLANS_MAX: Final = 8
 """Each level of choices between times, as in `least(coalesce(a, b), c)`, needs another plan."""
+
+
+def admit_far_times(draft: Draft) -> bool:
+    """Compute a choice such as `coalesce(field, '9999-12-31')` in microseconds, because nanoseconds end in 2262."""
+    if (fields := draft.fields) is None:
+        return False
+    changed = list[Json]()
+    for use in filter(_is_choice, draft.binding.expressions):
+        if all((fold_timestamp_us(one, draft.inputs) or 0) in _PRECISE_RANGE_US for one in list_alike(use)):
+            continue
+        for table, name in dict.fromkeys(list_stored([use], draft.binding)):
+            if (field := fields.get_fields(table).get(name)) and field.column_type is AttributeType.TIMESTAMP_NS:
+                changed += list_alike(use)
+                cause = f"{name} is combined with a time outside the years 1677 to 2262, so it loses its nanoseconds"
+                draft.warn(table, name, cause, f"The field {cause}. To keep them, use 'infinity' or '-infinity'.")
+    for one in changed:
+        wrap(one, partial(make_cast, type_name="TIMESTAMPTZ"))
+    return bool(changed)
 
 
 def convert_times(draft: Draft) -> bool:

@@ -5,7 +5,7 @@ a cast that keeps its fraction. Anywhere else, a literal or parameter that would
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from copy import deepcopy
 from decimal import Decimal
 from functools import partial
@@ -14,11 +14,12 @@ from typing import Final
 from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
 
-from .bindings import Column
+from .bindings import Column, Join, Source
 from .bound_plan import read_marked_types
 from .constant_times import get_arguments, get_cast_type, read_text
 from .draft import Draft
 from .expressions import (
+    NULL,
     get_function,
     is_aggregate,
     list_alike,
@@ -28,9 +29,10 @@ from .expressions import (
     make_integer,
     make_reference,
     make_string,
+    replace_node,
     wrap,
 )
-from .fields.uses import INEQUALITY, iter_values
+from .fields.uses import INEQUALITY, SUBSCRIPTS, iter_values
 from .hidden_columns import find_parent, hide_columns, nest_source
 from .number_texts import DECIMAL_DIGITS_MAX, count_digits
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
@@ -43,7 +45,6 @@ _LITERALS: Final = {"INTEGER": "BIGINT", "NUMERIC": "DECIMAL", "STRING": _TEXT}
 _PARAMETERS: Final[Mapping[type, str]] = {int: "BIGINT", Decimal: "DECIMAL", float: "DOUBLE", str: _TEXT}
 _LONG_DIGITS: Final = 20
 _WIDE: Final = f"DECIMAL({DECIMAL_DIGITS_MAX}, {DECIMAL_DIGITS_MAX - _LONG_DIGITS})"
-_SUBSCRIPTS: Final = frozenset(("ARRAY_EXTRACT", "ARRAY_SLICE", "STRUCT_EXTRACT"))
 _FRACTION: Final = re.compile(r"(\.|[eE]-)[0-9]")
 
 
@@ -52,43 +53,45 @@ def keep_fractions(draft: Draft) -> bool:
     uses = [(own, texts) for use, own in candidates if (texts := [one for one in own if _may_round(one, use, draft)])]
     types = {id(one): _get_known_type(one, draft) for own, _ in uses for one in own}
     uses = [use for use in uses if _may_meet_number(*use, types)]
-    casts = {id(one): kind for use in uses for one, kind in _iter_casts(*use, types, draft)}
+    nullifs = {id(own[0]): use for use, own in candidates if get_function(use) == "nullif"}
+    casts = {id(one): kind for use in uses for one, kind in _iter_casts(*use, types, draft) if id(one) not in nullifs}
     types |= draft.find_types([one for own, _ in uses for one in own if not types[id(one)]], casts)
     changes = [change for use in uses for change in _iter_casts(*use, types, draft)]
-    # `nullif` must still return its text, which DuckDB converts to the type of the other argument.
-    partners = {id(own[0]): own[-1] for use, own in candidates if get_function(use) == "nullif"}
     changed = {id(one) for one, _ in changes}
-    for operand, kind in changes:
+    for operand, kind in reversed(changes):
         # Repeating an operand that contains another one would double the statement at each level.
-        is_nested = sum(id(one) in changed for one in walk(operand)) > 1
-        is_plain = is_nested or id(operand) in partners or _read_fraction(operand, draft)
-        wrap(partners.get(id(operand), operand), partial(make_cast if is_plain else _make_number, type_name=kind))
+        is_plain = sum(id(one) in changed for one in walk(operand)) > 1 or _read_fraction(operand, draft)
+        if (call := nullifs.get(id(operand))) is None:
+            wrap(operand, partial(make_cast if is_plain else _make_number, type_name=kind))
+        elif is_plain:  # `nullif` must still return its text, which DuckDB converts to the type of the other argument.
+            wrap(get_arguments(call)[-1], partial(make_cast, type_name=kind))
+        else:
+            number = make_call("nullif", _make_number(deepcopy(operand), kind), *get_arguments(call)[1:])
+            replace_node(call, make_case(_make_null_test(number), NULL, operand))
     return bool(changes)
 
 
 def keep_joined_fractions(draft: Draft) -> bool:
     """Make USING and NATURAL also compare the fractions of text and a number, in a hidden column of each side."""
-    binding = draft.binding
-    pairs = [
-        (join.node, [*map(_find_supplier, pair)])
+    binding, is_changed = draft.binding, False
+    keys = [
+        _trace_key(join, at, query.joins)
         for query in binding.queries
         for join in query.joins
-        for pair in zip(join.partners, join.using, strict=True)
+        for at, pair in enumerate(zip(join.partners, join.using, strict=True))
         if any(_may_be_text(one, draft) for one in iter_values(pair, binding))
     ]
-    pairs = [(join, pair) for join, pair in pairs if all(one.source for one in pair)]
-    types, is_changed = _find_column_types([one for _, pair in pairs for one in pair], draft), False
-    for number, (join, pair) in enumerate(pairs):
-        text, other = sorted(pair, key=lambda one: types[one] != _TEXT)
-        if not (text.source and other.source and types[text] == _TEXT and _EXACT.fullmatch(types[other])):
+    for number, (joins, columns, types) in enumerate([(*key, _find_column_types(key[1], draft)) for key in keys]):
+        if _TEXT not in types.values() or not any(map(_EXACT.fullmatch, types.values())):
             continue
         name, is_changed = f"(fraction {number})", True
-        if not hide_columns([name], [text.source, other.source], binding):
-            nest_source(text.source)["where_clause"] = _make_whole_check(text.name)
-            continue
-        nest_source(text.source, _make_fraction(text.name) | {"alias": name})
-        nest_source(other.source, _make_fraction(other.name) | {"alias": name})
-        if "using_columns" in join:
+        is_hidden = hide_columns([name], [*types], binding)
+        for source, kind in types.items():
+            if is_hidden:
+                nest_source(source, _make_fraction(columns[source].name) | {"alias": name})
+            elif kind == _TEXT:
+                nest_source(source)["where_clause"] = _make_whole_check(columns[source].name)
+        for join in (one.node for one in joins if is_hidden and "using_columns" in one.node):
             join["using_columns"] = [name, *get_strings(join, "using_columns")]
     return is_changed
 
@@ -149,30 +152,35 @@ def _make_whole_check(column: str) -> Json:
     return make_case(_make_fraction(column), make_call("error", make_string(message)), make_integer(1))
 
 
-def _find_supplier(column: Column) -> Column:
-    """Return the column in FROM that has all values of a merged one, if there is one."""
-    while column.merged and len(column.inputs) == 1:
-        column = column.inputs[0]
-    return column
+def _make_null_test(operand: Json) -> Json:
+    return {"class": "OPERATOR", "type": "OPERATOR_IS_NULL", "children": [operand]}
 
 
-def _find_column_types(columns: list[Column], draft: Draft) -> dict[Column, str]:
-    """Return the types of columns in FROM. Those that are computed get a temporary reference, which a plan can mark."""
-    types = {one: _get_stored_type(one.list_origins()) for one in columns}
-    sources = {one: one.source for one in columns if one.source and not types[one]}
-    parents = {one: find_parent(one) for one in sources.values()}
-    references = {one: make_reference(one.name) for one in sources}
-    for column, source in sources.items():
-        nest_source(source)["where_clause"] = {
-            "class": "OPERATOR",
-            "type": "OPERATOR_IS_NULL",
-            "children": [references[column]],
-        }
-    marks = {id(one): f"~column {number}" for number, one in enumerate(references.values())}
-    found = read_marked_types(draft.fetch_plan(marks)) if marks else {}
-    for source, (parent, key) in parents.items():
+def _trace_key(join: Join, at: int, others: Sequence[Join]) -> tuple[list[Join], dict[Source, Column]]:
+    """Return a join with the full joins that merge one of its keys, and the columns in FROM that supply that key."""
+    joins, columns = [join], dict[Source, Column]()
+    pending = [(join.partners[at], join.left), (join.using[at], join.right)]
+    for column, items in pending:
+        for own in (one for one in others if {*one.using} & {*column.merged}):
+            joins += [own] if len(column.inputs) > 1 else []
+            pending += [(one, own.right if one in own.using else own.left) for one in column.inputs]
+        if column.name and not column.merged:
+            columns |= dict.fromkeys(
+                [column.source] if column.source else (one for one in items if not one.is_exact), column
+            )
+    return joins, columns
+
+
+def _find_column_types(columns: Mapping[Source, Column], draft: Draft) -> dict[Source, str]:
+    """Return the types of columns in FROM. One that is computed gets a temporary reference, which a plan can mark."""
+    types = {source: _get_stored_type(one.list_origins()) for source, one in columns.items()}
+    for source in [one for one in columns if not types[one]]:
+        (parent, key), reference = find_parent(source), make_reference(columns[source].name, source.alias)
+        nest_source(source)["where_clause"] = _make_null_test(reference)
+        types[source] = read_marked_types(draft.fetch_plan({id(reference): "~column"})).get("~column", "")
         parent[key] = source.node
-    return types | {column: found.get(marks[id(one)], "") for column, one in references.items()}
+    is_rejected = any(one.source and not types[source] for source, one in columns.items())
+    return {source: kind for source, kind in types.items() if kind and not is_rejected}
 
 
 def _list_operands(use: Json) -> list[Json]:
@@ -198,8 +206,11 @@ def _may_be_text(value: Json | Column, draft: Draft) -> bool:
         if value.stored is None:
             return bool(value.name) and not value.inputs and value.expression is None
         return value.stored.kind is not None and value.stored.kind.is_text
-    if value.get("type") in _SUBSCRIPTS or id(value) in draft.binding.receivers:
+    if value.get("type") in SUBSCRIPTS or id(value) in draft.binding.receivers:
         return True
+    if value.get("class") in {"COLUMN_REF", "POSITIONAL_REFERENCE", "STAR"}:
+        # Drivers compare many columns of the catalog, and none of those has fractions.
+        return draft.binding.resolve(value) is None and bool(draft.schemas or not draft.listings)
     is_call = get_function(value) not in {"", *_OPERATORS} and not is_aggregate(value)
     if not (is_call or "lhs" in value or get_cast_type(value) in {_TEXT, "TEXT", "STRING", "JSON"}):
         return _read_fraction(value, draft) is not None

@@ -7,14 +7,14 @@ ACLs, which are checked for every statement.
 import json
 import re
 from collections.abc import Sequence
-from itertools import pairwise
+from functools import partial
 from typing import Final, Protocol
 
-from store.errors import InvalidQueryError
 from store.limits.lru_cache import BytesCache
 
 from .constant_times import TIMESTAMP_PATTERN
-from .syntax_tree import Json, get_nodes, get_text, to_canonical_json, walk
+from .expressions import make_reference
+from .syntax_tree import Json, get_nodes, get_root, get_text, to_canonical_json
 
 SERIALIZE: Final = "SELECT json_serialize_sql(?, skip_default := true, skip_empty := true, skip_null := true)"
 DESERIALIZE: Final = "SELECT json_deserialize_sql(?::JSON)"
@@ -76,7 +76,10 @@ class SqlParser:
         serialized = json.dumps(tree)
         shape = _LOCATION.sub("", serialized)
         if (text := self._texts.get(shape)) is None:
-            text = _evaluate(connection, DESERIALIZE, serialized)
+            mark = f"parentheses_{hash(shape) % (1 << 64)}"
+            if serialized.count('"LIMIT_') + serialized.count('"orders"') > 1:
+                serialized = json.dumps(json.loads(serialized, object_hook=partial(_keep_parentheses, mark)))
+            text = _evaluate(connection, DESERIALIZE, serialized).replace(f"SELECT {mark} FROM ", "")  # noqa: S608
             self._texts.put(shape, text, len(shape) + len(text))
         return text
 
@@ -95,29 +98,22 @@ def make_select(expression: Json) -> Json:
     return {"error": False, "statements": [{"node": node | {"aggregate_handling": "STANDARD_HANDLING"}}]}
 
 
-def list_misplaced_modifiers(node: Json) -> list[tuple[Json, Json]]:
-    """Return the adjacent DISTINCT, ORDER BY and LIMIT clauses of a node that are repeated or out of that order.
+def list_misplaced_modifiers(node: Json) -> list[int]:
+    """Return the positions of the DISTINCT, ORDER BY and LIMIT clauses that are repeated or out of that order.
 
     They come from parentheses, as in `(SELECT … LIMIT 4) OFFSET 2`, which DuckDB leaves out when it formats the node.
     """
-
-    def locate(modifier: Json) -> int:
-        return _MODIFIER_POSITIONS.get(get_text(modifier, "type"), len(_MODIFIER_POSITIONS))
-
-    return [pair for pair in pairwise(get_nodes(node, "modifiers")) if locate(pair[0]) >= locate(pair[1])]
+    ranks = [_MODIFIER_POSITIONS.get(get_text(one, "type"), 3) for one in get_nodes(node, "modifiers")]
+    return [at for at in range(1, len(ranks)) if ranks[at - 1] >= ranks[at]]
 
 
-def check_formattable(tree: Json) -> None:
-    """Raise InvalidQueryError if the formatted text of a statement would be invalid or have another meaning."""
-    for node in walk(tree):
-        for inner, outer in list_misplaced_modifiers(node):
-            # `(… OFFSET 2) LIMIT 4` means the same without its parentheses.
-            if inner.keys() != {"type", "offset"} or outer.keys() != {"type", "limit"}:
-                raise InvalidQueryError(
-                    "ORDER BY, LIMIT or OFFSET cannot follow parentheses that end with such a clause in a statement"
-                    " that the node rewrites, for example for date_bin, a qualified table name or a JSON function."
-                    " Use a subquery, as in SELECT * FROM (SELECT ... LIMIT 4) OFFSET 2."
-                )
+def _keep_parentheses(mark: str, node: Json) -> Json:
+    """Move misplaced clauses to `SELECT mark FROM (query)`, whose text without the first three words is the query's."""
+    if "modifiers" not in node or not (positions := list_misplaced_modifiers(node)):
+        return node
+    modifiers, at = get_nodes(node, "modifiers"), positions[-1]
+    inner = {"type": "SUBQUERY", "subquery": {"node": _keep_parentheses(mark, node | {"modifiers": modifiers[:at]})}}
+    return get_root(make_select(make_reference(mark))) | {"from_table": inner, "modifiers": modifiers[at:]}
 
 
 def _mask_timestamps(text: str) -> tuple[str, list[str]]:

@@ -11,21 +11,20 @@ from functools import partial
 from typing import Final
 
 from .draft import Draft, Purpose
-from .expressions import has_star
 from .header_members import read_header_members
 from .json_arguments import decode_json_arguments
 from .json_subscripts import check_subscripts
 from .modifier_nesting import nest_misplaced_modifiers
-from .nanosecond_times import convert_times
+from .nanosecond_times import admit_far_times, convert_times
 from .numeric_text import keep_fractions, keep_joined_fractions, reject_rounded_text
 from .parser import make_select
 from .pushdown.rewriting import push_down
-from .syntax_tree import get_nodes
-from .text_order import check_text_order
 from .tie_breaking import break_ties, nest_sorted_unions, order_first_and_last
 
 
 def _push_down(draft: Draft) -> bool:
+    if draft.orders_quoted_numbers:
+        draft.topic_binding = draft.binding
     if draft.may_push_down:
         draft.pushdown = push_down(draft.binding, draft.scans, draft.inputs, draft.connection, draft.parser)
     return bool(draft.pushdown.tables)
@@ -40,13 +39,13 @@ _ALWAYS: Final = _RUNNING | Purpose.DESCRIBE | Purpose.DEFINE
 PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
     (check_subscripts, _ALWAYS),
     (nest_misplaced_modifiers, _ALWAYS),
+    (admit_far_times, Purpose.DESCRIBE | Purpose.RUN),
     # DuckDB may be unable to bind the statement until its times are converted, so other users of types follow.
     (convert_times, ~Purpose.DEFINE),
     (read_header_members, _ALWAYS),
     (keep_fractions, ~Purpose.STEP),
     (keep_joined_fractions, Purpose.RUN),
     (reject_rounded_text, ~Purpose.STEP),
-    (check_text_order, Purpose.RUN),
     (order_first_and_last, ~Purpose.DESCRIBE),
     (nest_sorted_unions, _RUNNING),
     (break_ties, _RUNNING),
@@ -58,13 +57,8 @@ PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
 
 def run_passes(draft: Draft) -> None:
     """Raises: InvalidQueryError."""
-    items = [item for one in draft.binding.selects for item in get_nodes(one.node, "select_list")]
-    # An alias would rename every column that a star expands to, and a materialized view must name its own.
-    items = [
-        one
-        for one in items
-        if {"alias", "column_names"}.isdisjoint(one) and not has_star(one) and draft.purpose is not Purpose.DEFINE
-    ]
+    # A materialized view must name its own columns.
+    items = [] if draft.purpose is Purpose.DEFINE else draft.binding.list_unnamed()
     unnamed = [(one, json.dumps(one)) for one in items]
     for run, purposes in PASSES:
         if draft.purpose in purposes and run(draft):

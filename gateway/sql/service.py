@@ -16,6 +16,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
+import msgspec
+
 from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.consistency import Finality
@@ -54,7 +56,7 @@ from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_view_queries
 from .parameter_types import ParameterType, find_cast_parameters, infer_parameter_types
-from .parser import CHARACTERS_MAX, SqlParser, check_formattable
+from .parser import CHARACTERS_MAX, SqlParser
 from .passes import run_passes
 from .plan_cache import DirectPlan, PlanCache
 from .postgres.catalog import Catalog
@@ -80,6 +82,7 @@ from .statement import NoTableError, Path, Statement, analyze_statement, is_desc
 from .syntax_tree import Json, get_text, walk
 from .table_names import LATEST_SUFFIX, TableResolver
 from .tables import COLUMNS, TopicTable, deduplicate_names
+from .text_order import OrderCheck
 from .views import ViewTable
 
 if TYPE_CHECKING:
@@ -349,7 +352,7 @@ class SqlService:
             finality = Finality.IF_PASSED if is_running and reads_attributes else Finality.NO_ATTRIBUTES
             snapshots = await take_snapshots(self._node, spans, finality)
             executor.use_snapshots([*snapshots.values()])
-        executor.use_sandbox(self._sandboxes.authorize(requester, topics))
+        executor.use_sandbox(sandbox := self._sandboxes.authorize(requester, topics))
         fields = None
         if binding.references:
             fields = FieldResolver(self._node, statement, binding, is_exhaustive=is_exhaustive)
@@ -373,13 +376,17 @@ class SqlService:
             schemas=schemas,
             others=analyzed.others,
             matches=matches,
-            listings=await self._open_listings(analyzed, request),
+            listings={},
             fields=fields,
             connection=executor.connection,
             parser=self._parser,
             current_binding=binding,
             warnings=await self._check_hidden(hidden, snapshots, spans, request),
         )
+        if purpose is Purpose.RUN and not statement.explain_prefix and draft.has_quoted_numbers():
+            draft.orders_quoted_numbers = await executor.run(lambda _: OrderCheck(draft, binding).watch_shapes())
+            executor.use_sandbox(msgspec.structs.replace(sandbox, is_serial=draft.orders_quoted_numbers))
+        draft.listings = await self._open_listings(analyzed, request)
         return _OpenStatement(draft, filters, snapshots, topics)
 
     async def _open_listings(self, analyzed: AnalyzedStatement, request: _Request) -> dict[str, Callable[[], pa.Table]]:
@@ -437,7 +444,7 @@ class SqlService:
                     table.restrict(filters.get_span(name), filters.list_conditions(name, stored[name]))
                     table.streamed.include(EVENT_ORDER if draft.needs_event_order else ())
                 table.define(connection, name)
-            reader = _start_query(draft, _keep_nanoseconds(parameters, draft))
+            reader = _start_query(draft, parameters)
             if statement.explain_prefix:
                 reader = add_scan_summary(reader, draft.scans, tables, draft.pushdown, scanned, statement.latest)
             return _StartedQuery(
@@ -446,6 +453,8 @@ class SqlService:
 
         with _explain_errors(draft):
             started = await executor.run(start)
+            if draft.orders_quoted_numbers:
+                started = await _check_order(draft, parameters, started, executor)
         if fields is not None:
             warnings += await executor.run(lambda _: fields.finish_start(warnings, is_complete=started.first.is_last))
         if not (matches or draft.needs_event_order or statement.columns is None or "_ts" in statement.columns):
@@ -709,17 +718,35 @@ async def _infer_plan(
     return SqlPlan(None, names, types, casts)
 
 
-def _start_query(draft: Draft, parameters: Parameters) -> pa.RecordBatchReader:
-    """Start a prepared statement whose topics are defined. Blocks."""
+def _prepare_parameters(draft: Draft, parameters: Parameters) -> Parameters:
     if draft.pushdown.tables and parameters:
         used = {get_text(node, "identifier") for node in walk(draft.tree) if node.get("class") == "PARAMETER"}
         parameters = {name: one for name, one in _name_parameters(parameters).items() if name in used} or ()
+    return _keep_nanoseconds(parameters, draft)
+
+
+def _start_query(draft: Draft, parameters: Parameters) -> pa.RecordBatchReader:
+    """Start a prepared statement whose topics are defined. Blocks."""
     for name, rows in draft.listings.items():
         draft.connection.register(name, rows())
-    if (text := draft.statement.text) is None:
-        check_formattable(draft.tree)
-        text = draft.parser.format_sql(draft.connection, draft.tree)
-    return draft.connection.query(f"{draft.statement.explain_prefix}{text}", parameters)
+    if draft.statement.text is None:
+        draft.statement = replace(draft.statement, text=draft.parser.format_sql(draft.connection, draft.tree))
+    text = f"{draft.statement.explain_prefix}{draft.statement.text}"
+    return draft.connection.query(text, _prepare_parameters(draft, parameters))
+
+
+async def _check_order(
+    draft: Draft, parameters: Parameters, started: _StartedQuery, executor: StatementExecutor
+) -> _StartedQuery:
+    """Check the order of quoted numbers before a row is sent, and restart a query that had further rows."""
+    check = await executor.run(lambda _: OrderCheck(draft, draft.topic_binding))
+    if not check.fields or (started.first.is_last and not await executor.run(lambda _: check.may_differ())):
+        return started
+    await check.compare(executor, _prepare_parameters(draft, parameters))
+    if started.first.is_last:
+        return started
+    reader = await executor.run(lambda _: _start_query(draft, parameters))
+    return replace(started, reader=reader, first=await executor.run(lambda _: read_chunk(reader)))
 
 
 def _deduplicate_columns(schema: pa.Schema) -> pa.Schema:

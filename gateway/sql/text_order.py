@@ -1,276 +1,234 @@
 """Fails a statement whose result depends on whether an undeclared field is ordered as text or as numbers.
 
-DuckDB computes a comparison, an extreme or the ranks of a sort in both ways, so only the rows of each result count.
-Where SQL has no place for such a guard, the scan checks all values of the field instead.
+The check puts a *sort prefix* before each quoted number that the statement orders, and runs it twice over the same
+snapshots: with one prefix for all numbers, and with a prefix that sorts by their value. The results must have the same
+digest. Nothing else may distinguish the runs, so they have one thread, one `now()` and one random seed.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from copy import deepcopy
-from decimal import Decimal
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from itertools import pairwise
+from random import SystemRandom
 from typing import Final, NamedTuple
 
 from store.errors import InvalidQueryError
 
 from .bindings import Binding, Column, Relation
-from .constant_times import get_arguments
+from .constant_times import get_arguments, read_text
 from .draft import Draft
 from .error_hints import OWN_ERROR_MARK
+from .errors import DuckDbError, SqlFault
+from .execution import StatementExecutor
 from .expressions import (
-    NULL,
-    PER_ROW_FUNCTIONS,
-    get_call_orders,
-    get_function,
     get_integer,
     has_star,
     is_aggregate,
-    is_constant,
     iter_expressions,
     list_alike,
     list_sort_keys,
     make_call,
-    make_case,
-    make_cast,
-    make_integer,
     make_reference,
-    make_string,
-    replace_expressions,
+    replace_node,
     wrap,
 )
 from .fields.fidelity import Fidelity
-from .fields.uses import BY_SECOND, EXTREME, INEQUALITY, NESTING, iter_values, list_pivot_expressions
+from .fields.uses import BY_FIRST, BY_SECOND, EXTREME, INEQUALITY, iter_values, list_pivot_expressions
+from .modifier_nesting import nest_query
 from .number_texts import choose_cast
+from .process import SqlConnection
 from .quoting import quote_name
-from .syntax_tree import Json, get_node, get_nodes, get_text, walk
+from .syntax_tree import Json, get_node, get_nodes, get_path, get_text, set_path
 
-_BY_FIRST: Final = re.compile(r"median|quantile(_disc)?|(list|array)_(min|max|median|(reverse_)?sort|grade_up)")
-GUARDED_KEYS_MAX: Final = 4
-"""Each guarded key costs two further sorts."""
+_ADD: Final = "add_sort_prefix"
+_ONLY: Final = "only_sort_prefix"
+"""For comparisons, in which two spellings of a number are equal."""
+_REMOVE: Final = "remove_sort_prefix"
+_START: Final = "0~quoted number~"
+"""It fills the bytes that DuckDB sorts by radix, so the order of ties depends only on the outcome of comparisons."""
+_MACRO: Final = """CREATE OR REPLACE TEMP MACRO {name}(operand) AS list_transform([operand], lambda v: CASE
+    WHEN typeof(v) = 'VARCHAR' THEN cast_to_type(list_transform([v::VARCHAR], lambda x: {body})[1], v)
+    WHEN typeof(v) LIKE '%VARCHAR%' THEN cast_to_type(list_aggregate(
+        list_transform(string_split(to_json(v), '"'), lambda x: {body}), 'string_agg', '"')::JSON, v)
+    ELSE v END)[1]"""
+"""Applies `body` to text, or to each text in a nested value. Overloads would take every aggregate for text."""
+_ALL_COLUMNS: Final[Json] = {"class": "STAR", "type": "STAR", "columns": True}
 
 
-class _Sort(NamedTuple):
-    """The ORDER BY of a `query`, or of a `call` of a window function or an aggregate, which is a copy of `node`."""
+class _Ordering(NamedTuple):
+    """The `operands` that an expression or the ORDER BY of a `query` orders, and where their `values` come from."""
 
     node: Json
-    orders: list[Json]
-    keys: Sequence[Json | Column]
-    call: Json
+    operands: Sequence[Json]
+    values: Sequence[Json | Column]
     query: Relation | None = None
 
 
-def check_text_order(draft: Draft) -> bool:
-    if draft.fields is None:
-        return False
-    binding, guards = draft.binding, list[tuple[Json, Json]]()
-    pivoted = list_pivot_expressions(binding)
-    sorted_keys = [[one] for one in _iter_unguarded_keys(binding, pivoted)]
-    sorted_keys += [[*_list_compared(one)] for one in pivoted]
-    sorts = list[tuple[_Sort, int, Mapping[Fidelity, str]]]()
-    for sort in _iter_sorts(binding):
-        ambiguous = [(at, own) for at, key in enumerate(sort.keys) if (own := _find_ambiguous([key], draft))]
-        if 0 < len(ambiguous) <= GUARDED_KEYS_MAX and _can_guard(sort, binding):
-            sorts += [(sort, *one) for one in ambiguous]
-            if sort.query:
-                sort.query.node.update(_spell_groups(sort.query, binding) or {})
-        else:
-            sorted_keys += [[sort.keys[at]] for at, _ in ambiguous]
-    # A guard would turn a range join into a cross product, and ASOF does not allow it.
-    joined = {id(node) for one in binding.queries for join in one.joins for node in walk(join.node.get("condition"))}
-    for use in binding.expressions:
-        if not (fields := _find_ambiguous(operands := _list_compared(use), draft)):
-            continue
-        is_top_n = len(operands) > 1 and get_text(use, "function_name").lower() in {"min", "max"}
-        if id(use) in joined or is_top_n or any(map(_is_nested, iter_values(operands, binding))):
-            sorted_keys.append([*operands])
-        else:
-            guards.append((use, _make_guard(use, fields)))
-    _add_scan_checks(sorted_keys, draft)
-    for use, guard in guards:
-        wrap(use, partial(make_case, guard, NULL))
-    # The keys are copied with their own guards, so that they still match those of GROUP BY.
-    for sort, guard in [(one[0], _make_sort_guard(*one)) for one in sorts]:
-        if sort.query is None:
-            wrap(sort.node, partial(make_case, guard, NULL))
-        else:
-            sort.orders.append(sort.orders[0] | {"expression": guard})
-            sort.node["orders"] = sort.orders
-    return bool(guards or sorts)
+class OrderCheck:
+    """The places where a statement orders quoted numbers, and the names of their `fields`. Creating it blocks."""
 
+    def __init__(self, draft: Draft, binding: Binding) -> None:
+        self._draft, self._binding = draft, binding
+        self._orderings = list[_Ordering]()
+        self.fields = dict[Fidelity, str]()
+        for one in _iter_orderings(binding):
+            found = draft.find_quoted_numbers(one.values, binding)
+            if fields := {field: name for field, name in found.items() if not field.is_identifier}:
+                self._orderings.append(one)
+                self.fields |= fields
 
-def _add_scan_checks(sorted_keys: Iterable[Sequence[Json | Column]], draft: Draft) -> None:
-    checks = {frozenset(own): own for keys in sorted_keys if (own := _find_ambiguous(keys, draft))}
-    for fields in checks.values():
-        check = partial(_check_sorted, _describe(fields), {})
-        for one in fields:
-            one.order_checks.append(check)
+    def watch_shapes(self) -> bool:
+        """Have the scans find out whether all numbers of each field have one shape. Return whether there are fields."""
+        for one in self.fields:
+            one.shape = _make_shape(one.longest)
+        return bool(self.fields)
 
+    def may_differ(self) -> bool:
+        """Return False if the rows that have been read so far are known to have the same order in both meanings."""
+        return any(len(shapes := {*self._iter_shapes(one)}) > 1 or None in shapes for one in self._orderings)
 
-def _find_ambiguous(operands: Iterable[Json | Column], draft: Draft) -> Mapping[Fidelity, str]:
-    return {one: name for one, name in draft.find_quoted_numbers(operands).items() if not one.is_identifier}
-
-
-def _iter_sorts(binding: Binding) -> Iterator[_Sort]:
-    for query in binding.queries:
-        for node in get_nodes(query.node, "modifiers"):
-            orders, keys = get_nodes(node, "orders"), list_sort_keys([node])
-            if len(keys) == 1 and keys[0]["class"] == "STAR" and not {"expr", "exclude_list"} & keys[0].keys():
-                orders = [orders[0] | {"expression": make_integer(at + 1)} for at in range(len(query.columns))]
-                yield _Sort(node, orders, query.columns, {}, query)
+    def _iter_shapes(self, ordering: _Ordering) -> Iterator[str | None]:
+        for one in iter_values(ordering.values, self._binding, only_leaves=True):
+            if isinstance(one, Column):
+                yield next((field.shape for field in self._draft.find_quoted_numbers([one], self._binding)), None)
             else:
-                starred = query.columns if any(one["class"] == "STAR" for one in keys) else []
-                yield _Sort(node, orders, [*(binding.results.get(id(one), one) for one in keys), *starred], {}, query)
-    for use in binding.expressions:
-        if orders := get_call_orders(use) or get_nodes(use, "orders"):
-            yield _Sort(use, orders, [get_node(one, "expression") for one in orders], {**use})
+                yield _make_shape(read_text(one, self._draft.inputs))
+
+    async def compare(self, executor: StatementExecutor, parameters: Sequence[object] | Mapping[str, object]) -> None:
+        """Run both meanings, which changes the draft's tree and ends its running query. Raises: InvalidQueryError."""
+        names = sorted({*self.fields.values()})
+        kind = choose_cast(max((one.longest or "" for one in self.fields), key=len))
+        numbers = " and ".join(f"TRY_CAST({quote_name(one)} AS {kind})" for one in names)
+        texts = " and ".join(f"CAST({quote_name(one)} AS VARCHAR)" for one in names)
+        subject = f"The values of {' and '.join(names)} are text"
+        remedy = f"Write {numbers} for the order of numbers, or {texts} for the order of text."
+        await executor.run(partial(_begin_check, kind=kind))
+        text, seed = await executor.run(self._format_digest), SystemRandom().random()
+
+        def compute(connection: SqlConnection, *, is_numeric: bool) -> object:
+            connection.run(f"SET VARIABLE is_numeric = {is_numeric}")
+            connection.compute("SELECT setseed(?)", [seed])
+            try:
+                return connection.query(text, parameters).read_all().to_pylist()
+            except DuckDbError as error:
+                if error.fault is not SqlFault.STATEMENT:
+                    raise
+                cause = str(error).partition("\n")[0]
+                message = f"{subject}, and the check of their order as numbers failed ({cause}). {remedy}"
+                raise DuckDbError(error.fault, message.join([OWN_ERROR_MARK] * 2)) from error
+
+        digest = await executor.run(partial(compute, is_numeric=False))
+        if await executor.run(lambda connection: self.may_differ() and compute(connection, is_numeric=True) != digest):
+            raise InvalidQueryError(f"{subject}, and their order as numbers gives a different result. {remedy}")
+        await executor.run(lambda connection: connection.run("ROLLBACK"))
+
+    def _format_digest(self, connection: SqlConnection) -> str:
+        for item in self._binding.list_unnamed():
+            item["alias"] = self._draft.parser.format_expression(connection, item)
+        # `wrap` moves a node's content, so a call must be complete before it is wrapped as an operand.
+        operands = {id(one): (one, macro) for own in self._orderings for one, macro in _rewrite_call(own)}
+        for call in {id(one.node): one.node for one in self._orderings if "function_name" in one.node}.values():
+            wrap(call, partial(make_call, _REMOVE))
+        for one, macro in operands.values():
+            wrap(one, partial(make_call, macro))
+        for query in dict.fromkeys(one.query for one in self._orderings if one.query):
+            _rewrite_sort(query, [one.node for one in self._orderings if one.query is query], self._binding)
+        for one in self._orderings:
+            if "subquery" in one.node:
+                nest_query(select := get_node(get_node(one.node, "subquery"), "node"))
+                select["select_list"] = [make_call(_ONLY, _ALL_COLUMNS)]
+        is_sorted = any(list_sort_keys(get_nodes(one.node, "modifiers")) for one in self._binding.queries)
+        row = f"row({'row_number() OVER (), ' if is_sorted else ''}*COLUMNS(*))::VARCHAR"
+        text = self._draft.parser.format_sql(connection, self._draft.tree)
+        return f"SELECT sum(hash(r)) FROM (SELECT {row} AS r FROM ({text}))"  # noqa: S608 - DuckDB has formatted it
 
 
-def _spell_key(key: Json | Column) -> Json:
-    """Return the expression of a sort key, or an empty node if it has none."""
-    if not isinstance(key, Column):
-        return key
-    if key.star and key.inputs and (own := key.inputs[0]).name:
-        return make_reference(own.name, own.source.alias if own.source else "")
-    return key.expression or {}
+def _make_shape(text: str | None) -> str | None:
+    """Return a pattern for the numbers with as many digits on both sides of the point. They have only one order."""
+    return f"^{re.sub('[0-9]', '[0-9]', re.escape(text))}$" if text and re.fullmatch("[0-9.]+", text) else None
 
 
-def _spell_groups(query: Relation, binding: Binding) -> Json | None:
-    """Return the clauses that replace GROUP BY ALL, whose keys no window can use, or None if those are uncertain."""
-    if query.node.get("aggregate_handling") == "STANDARD_HANDLING":
-        return {}
-    groups = list[Json]()
-    for position, item in enumerate(map(_spell_key, query.columns), 1):
-        parts = [*iter_expressions(item)]
-        if any(
-            one["class"] in {"WINDOW", "SUBQUERY"} or "schema" in one or id(one) in binding.results for one in parts
-        ):
-            return None
-        if not any(map(is_aggregate, parts)):
-            groups += [] if is_constant(item) else [make_integer(position)]
-        elif any(one["class"] == "COLUMN_REF" for one in parts):
-            return None
-    clauses: Json = {"group_expressions": groups, "group_sets": [[*range(len(groups))]]}
-    return clauses | {"aggregate_handling": "STANDARD_HANDLING"} if groups else None
+def _begin_check(connection: SqlConnection, kind: str) -> None:
+    connection.run("BEGIN")
+    number = "if(getvariable('is_numeric'), x, '0')"
+    keys = (f"TRY_CAST({number} AS {one}), 'asc nulls last'" for one in dict.fromkeys(["DOUBLE", kind]))
+    prefix = f"'{_START}' || hex(create_sort_key({', '.join(keys)})) || '~'"
+    for name, body in {
+        _ADD: f"if(isfinite(TRY_CAST(x AS DOUBLE)), {prefix} || x, x)",
+        _ONLY: f"if(isfinite(TRY_CAST(x AS DOUBLE)), {prefix} || if(getvariable('is_numeric'), '', x), x)",
+        _REMOVE: rf"regexp_replace(x, '{_START}\w+~', '', 'g')",
+    }.items():
+        connection.run(_MACRO.format(name=name, body=body))
+    connection.run("CREATE OR REPLACE TEMP MACRO uuidv7() AS uuid()")  # The seed does not determine its time.
 
 
-def _can_guard(sort: _Sort, binding: Binding) -> bool:
-    """Return whether the keys are scalars that mean the same when they are repeated in a window."""
-    if sort.query and (sort.query.operands or sort.query.sure_count is not None):
-        return False
-    if sort.query and _spell_groups(sort.query, binding) is None:
-        return False
-    if any(isinstance(one, Column) and one.query is not sort.query for one in sort.keys):
-        return False
-    keys = [*map(_spell_key, sort.keys)]
-    if not all(keys) or has_star(sort.call) or any(map(_is_nested, iter_values(sort.keys, binding))):
-        return False
-    return not any(
-        one.get("class") in {"WINDOW", "STAR", "SUBQUERY", "POSITIONAL_REFERENCE"}
-        or get_function(one) in PER_ROW_FUNCTIONS
-        or id(one) in binding.results
-        for one in walk(keys)
-    )
-
-
-def _make_sort_guard(sort: _Sort, at: int, fields: Mapping[Fidelity, str]) -> Json:
-    """Return a guard that fails if rows move when one key is read as numbers. Rows without a number do not count."""
-    keys = [{name: one for name, one in _spell_key(key).items() if name != "alias"} for key in sort.keys]
-    number = _to_number(keys[at], fields)
-    is_number: Json = {"class": "OPERATOR", "type": "OPERATOR_IS_NOT_NULL", "children": [number]}
-
-    def measure(orders: list[Json]) -> Json:
-        if sort.call.get("class") == "FUNCTION":
-            name = own if (own := get_function(sort.call)) in {"first", "last"} else "list"
-            kept = make_case(get_node(sort.call, "filter") or is_number, is_number, NULL)
-            return make_call(name, number) | {"filter": kept, "order_bys": {"type": "ORDER_MODIFIER", "orders": orders}}
-        rank = make_call("rank") | {"class": "WINDOW", "type": "WINDOW_RANK", "orders": orders}
-        rank |= {"start": "UNBOUNDED_PRECEDING", "end": "CURRENT_ROW_RANGE"}
-        rank["partitions"] = [*get_nodes(sort.call, "partitions"), is_number]
-        del rank["order_bys"]
-        count = _count_leading_rows(sort.query.node) if sort.query else None
-        return make_case(is_number, rank if count is None else make_call("least", rank, make_integer(count + 1)), NULL)
-
-    as_text = [order | {"expression": key} for order, key in zip(sort.orders, keys, strict=True)]
-    as_numbers = [*as_text[:at], as_text[at] | {"expression": number}, *as_text[at + 1 :], as_text[at]]
-    # A binding needs distinct nodes, and `deepcopy` would keep them shared.
-    return replace_expressions(_fail_if_different(measure(as_text), measure(as_numbers), fields), lambda _: None)
-
-
-def _count_leading_rows(select: Json) -> int | None:
-    """Return how many of the first rows that its windows see can reach the result of a SELECT, if that is known."""
-    modifiers = get_nodes(select, "modifiers")
-    if "qualify" in select or [one["type"] for one in modifiers] != ["ORDER_MODIFIER", "LIMIT_MODIFIER"]:
-        return None
-    if not modifiers[1].keys() <= {"type", "limit", "offset"}:  # A percentage is no count.
-        return None
-    limit = get_integer(get_node(modifiers[1], "limit"))
-    offset = get_integer(get_node(modifiers[1], "offset") or make_integer(0))
-    return None if limit is None or offset is None else limit + offset
-
-
-def _iter_unguarded_keys(binding: Binding, pivoted: Sequence[Json]) -> Iterator[Json | Column]:
-    yield from list_sort_keys([get_node(one, "order_bys") for one in pivoted])
+def _iter_orderings(binding: Binding) -> Iterator[_Ordering]:
+    results = {id(one.node): one.columns for one in binding.queries}
     for query in binding.queries:
-        if any(map(has_star, (one for use in query.expressions for one in _list_compared(use)))):
-            yield from (column for one in query.sources for column in one.columns.values())
-    for use in (*binding.expressions, *pivoted):
-        yield from (get_node(one, "expression") for one in get_nodes(use, "arg_orders"))
-        name = get_text(use, "function_name").lower()
-        arguments = [*filter(None, [receiver := binding.receivers.get(id(use))]), *get_arguments(use)]
-        yield from arguments[:1] if _BY_FIRST.fullmatch(name) or (receiver and EXTREME.fullmatch(name)) else ()
-        yield from arguments[1:2] if BY_SECOND.fullmatch(name) else ()
-        yield from [get_node(use, "child")] if INEQUALITY.match(get_text(use, "comparison_type")) else ()
+        for key in list_sort_keys(get_nodes(query.node, "modifiers")):
+            is_open = key["class"] == "STAR" or (get_integer(key) and id(key) not in binding.results)
+            items = get_nodes(query.node, "select_list") if query.is_opaque or "expr" in key else []
+            yield _Ordering(key, [], [key, *query.columns, *items] if is_open else [key], query)
+    for use in (*binding.expressions, *list_pivot_expressions(binding)):
+        receiver = binding.receivers.get(id(use))
+        arguments = [use, *get_arguments(use)] if receiver else get_arguments(use)
+        for operands in _iter_operands(use, arguments):
+            compared = results.get(id(get_node(use, "subquery").get("node")), [])
+            yield _Ordering(
+                use, operands, [*(receiver if receiver and one is use else one for one in operands), *compared]
+            )
 
 
-def _list_compared(use: Json) -> list[Json]:
-    if EXTREME.fullmatch(get_text(use, "function_name").lower()):
-        return get_arguments(use)
-    return list_alike(use) if INEQUALITY.match(get_text(use, "type")) else []
+def _iter_operands(use: Json, arguments: list[Json]) -> Iterator[list[Json]]:
+    """Yield each group of operands that an expression orders. A method call stands for its own receiver."""
+    name = get_text(use, "function_name").lower()
+    keys = list_sort_keys([use, get_node(use, "order_bys"), {"orders": use.get("arg_orders")}])
+    # DISTINCT allows only an order by the arguments.
+    yield from [keys + arguments[:1]] if keys and use.get("distinct") else ([one] for one in keys)
+    if BY_FIRST.fullmatch(name):
+        yield arguments[:1]
+    elif BY_SECOND.fullmatch(name):
+        yield arguments[1:2]
+    elif EXTREME.fullmatch(name):
+        yield arguments
+    elif INEQUALITY.match(get_text(use, "comparison_type") or get_text(use, "type")):
+        yield list_alike(use) or [get_node(use, "child")]
 
 
-def _is_nested(value: Json | Column) -> bool:
-    return not isinstance(value, Column) and NESTING.fullmatch(get_text(value, "function_name").lower()) is not None
+def _rewrite_call(ordering: _Ordering) -> Iterator[tuple[Json, str]]:
+    """Yield the operands with their macros, after making a receiver the first argument."""
+    use = ordering.node
+    for one in ordering.operands:
+        if one is use:
+            set_path(receiver := make_reference(""), get_path(use))
+            use["arguments"] = [{"expression": receiver}, *get_nodes(use, "arguments")]
+            set_path(use, [])
+            del use["schema"]
+        yield get_arguments(use)[0] if one is use else one, _ADD if "function_name" in use else _ONLY
 
 
-def _make_guard(use: Json, fields: Mapping[Fidelity, str]) -> Json:
-    to_number = partial(_to_number, fields=fields)
-    as_text, as_numbers = (deepcopy({name: one for name, one in use.items() if name != "alias"}) for _ in range(2))
-    for one in _list_compared(as_numbers):
-        wrap(one, to_number)
-    left = to_number(as_text) if "function_name" in use else as_text
-    return _fail_if_different(left, as_numbers, fields)
+def _rewrite_sort(query: Relation, keys: Sequence[Json], binding: Binding) -> None:
+    """Add the prefix to some keys. Inside a call, only an outer SELECT can refer to the columns of a result."""
+    modifiers = get_nodes(query.node, "modifiers")
+    positions = {id(one): at for at, one in enumerate(query.columns[: query.sure_count], 1)}
 
+    def find_outer_key(key: Json) -> Json | None:
+        if at := get_integer(key) or positions.get(id(binding.results.get(id(key)))):
+            return {"class": "POSITIONAL_REFERENCE", "type": "POSITIONAL_REFERENCE", "index": at}
+        return {**key} if query.operands or (has_star(key) and "expr" not in key) else None
 
-def _to_number(text: Json, fields: Mapping[Fidelity, str]) -> Json:
-    return make_cast(text, _choose_type(fields)) | {"try_cast": True}
-
-
-def _fail_if_different(left: Json, right: Json, fields: Mapping[Fidelity, str]) -> Json:
-    """Return a condition that is null, or fails. It is a cast, because no alias can refer to a call of `error`."""
-    differs: Json = {"class": "COMPARISON", "type": "COMPARE_NOTEQUAL", "left": left, "right": right}
-    return make_cast(make_case(differs, make_string(_describe(fields).join([OWN_ERROR_MARK] * 2)), NULL), "BOOLEAN")
-
-
-def _check_sorted(message: str, ends: dict[tuple[bool, int, bool], str], texts: set[str]) -> None:
-    """Check the numbers of a batch against each other, and against the earlier `ends` of each sign and magnitude."""
-    ordered = [(one, Decimal(one)) for one in sorted(texts.union(ends.values()))]
-    for (first, low), (second, high) in pairwise(ordered):
-        if low > high:
-            raise InvalidQueryError(f"{message} For example, the text {first!r} precedes {second!r}.")
-    for is_last, pairs in ((True, ordered), (False, ordered[::-1])):
-        ends.update({(number < 0, number.adjusted(), is_last): text for text, number in pairs})
-
-
-def _choose_type(fields: Mapping[Fidelity, str]) -> str:
-    return choose_cast(max((one.longest or "" for one in fields), key=len))
-
-
-def _describe(fields: Mapping[Fidelity, str]) -> str:
-    names = sorted({*fields.values()})
-    numbers = " and ".join(f"TRY_CAST({quote_name(one)} AS {_choose_type(fields)})" for one in names)
-    texts = " and ".join(f"CAST({quote_name(one)} AS VARCHAR)" for one in names)
-    return (
-        f"The values of {' and '.join(names)} are text, but have a different order as numbers. Write {numbers} for the"
-        f" order of numbers, or {texts} for the order of text."
-    )
+    outer = [(key, found) for key in list_sort_keys(modifiers) if (found := find_outer_key(key))]
+    if len(outer) == len(list_sort_keys(modifiers)) and "distinct_on_targets" not in modifiers[0]:
+        nest_query(query.node, int(modifiers[0]["type"] == "DISTINCT_MODIFIER"))
+        for key, found in outer:
+            replace_node(key, found)
+    else:
+        for key in keys:
+            if (column := binding.results.get(id(key))) and column.query is query:
+                own = column.inputs[0] if column.inputs else column
+                replace_node(key, column.expression or make_reference(own.name, own.source.alias if own.source else ""))
+                key.pop("alias", None)
+                is_group = not any(is_aggregate(one) or one["class"] == "WINDOW" for one in iter_expressions(key))
+                if is_group and query.node.get("aggregate_handling") == "FORCE_AGGREGATES":
+                    wrap(key, partial(make_call, "first"))  # No expression can use a key of GROUP BY ALL.
+    for key in keys:
+        wrap(key, partial(make_call, _ADD))

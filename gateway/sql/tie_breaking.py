@@ -14,7 +14,7 @@ from copy import deepcopy
 from itertools import islice
 from typing import Final
 
-from .bindings import Binding, Column, Join, Relation, Source
+from .bindings import Column, Join, Relation, Source
 from .constant_times import get_arguments
 from .draft import Draft
 from .expressions import (
@@ -34,7 +34,6 @@ from .expressions import (
 )
 from .hidden_columns import find_stars, hide_columns, nest_source
 from .modifier_nesting import is_sorted_by_result, make_subquery, nest_query, select_all
-from .parser import list_misplaced_modifiers
 from .pushdown.measures import BY_TIME_FUNCTIONS
 from .pushdown.plans import EVENT_ORDER, TIME
 from .pushdown.rules import find_repeated_nodes
@@ -83,17 +82,13 @@ def nest_sorted_unions(draft: Draft) -> bool:
             key = origins[0].expression
         return any(one.stored and one.stored.stored == TIME for one in origins)
 
-    unions = [one for one in binding.queries if one.operands and keeps_rows(one.node) and _can_format(binding)]
+    unions = [one for one in binding.queries if one.operands and keeps_rows(one.node)]
     unions = [one for one in unions if any(map(is_time, list_sort_keys(get_nodes(one.node, "modifiers"))))]
     return bool([nest_query(one.node) for one in unions if is_sorted_by_result(one, binding)])
 
 
 def break_ties(draft: Draft) -> bool:
-    return _can_format(draft.binding) and _Orderer(draft, "tie").rewrite(_Orderer.break_ties)
-
-
-def _can_format(binding: Binding) -> bool:
-    return not any(list_misplaced_modifiers(one.node) for one in binding.queries)
+    return _Orderer(draft, "tie").rewrite(_Orderer.break_ties)
 
 
 class _Orderer:

@@ -194,6 +194,7 @@ class SqlSession:
                 schema = open_ipc_stream(rows).schema
                 self._cursor.register(request.name, PulledTable(self._puller, request.number, schema))
             case ExecuteStatement():
+                self._rows = None  # DuckDB allows one open result.
                 self._cursor.execute(request.text)
             case ScalarQuery():
                 ((value, *_), *_) = self._cursor.execute(request.text, decode_parameter(request.parameters)).fetchall()

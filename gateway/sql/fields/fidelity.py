@@ -10,7 +10,8 @@ a probe shows something unusual.
 
 import json
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
@@ -37,6 +38,7 @@ _RESPELLED: Final = "it has text that would change as a number, such as"
 _CUT: Final = "no timestamp has both the range and the precision of its values, such as"
 UNKNOWN_UNIT: Final = "its unit is ambiguous"
 _JSON: Final = json.JSONDecoder(parse_int=str, parse_constant=int)  # It accepts any integer, and rejects NaN.
+_VERSION: Final = re.compile(r"(firmware|release|revision|build|(\b|_)(fw|ver))$", re.IGNORECASE)
 _LONG_DECIMAL: Final = r"^[-+0. ]*[1-9](\.?[0-9]){15}"
 # Programs print a double with up to 17 digits, and not always with the closest ones.
 _LONG_NUMBER: Final = r"^([-+0. ]*[1-9](\.?[0-9]){17}|-?[0-9]{16,}$)"
@@ -56,7 +58,8 @@ class Fidelity:
 
     `number_unit` is the usual unit of a time's numbers. `rounded` is a number that a double cannot hold. The field
     stays a double nevertheless if that is a fraction with which the statement only computes. `longest` is the
-    longest known number, if most values are numbers. `order_checks` get the numbers of each batch of a text field.
+    longest known number, if most values are numbers. `shape` is a pattern that all numbers of a text field have
+    matched since it was set.
     """
 
     stated: StatedType | None = None
@@ -65,9 +68,9 @@ class Fidelity:
     rounded: str | None = None
     longest: str | None = None
     is_identifier: bool = False
+    shape: str | None = None
 
     def __post_init__(self) -> None:
-        self.order_checks: list[Callable[[set[str]], None]] = []
         self._was_long = False
         self._spellings: dict[float, tuple[str, bool]] = {}
 
@@ -92,8 +95,8 @@ class Fidelity:
         """Return the column with the values that the records have, or a value that its type cannot hold."""
         if field.kind is AttributeType.TIMESTAMP:
             return _find_cut(field, column, probes[1:]) or self._restore_times(field, column, probes[0])
-        for check in self.order_checks:
-            check({text for _, text in _iter_matches(column, NUMBER)})
+        if self.shape and any(_iter_matches(column, NUMBER, self.shape)):
+            self.shape = None
         if field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use:
             texts = column.dictionary or ()
             if next(_iter_matches(column, '^"'), None) is not None:
@@ -146,7 +149,8 @@ class Fidelity:
         padded = r"^0[0-9]|\.[0-9]*0$" if self.is_identifier else "^0[0-9]"
         for row, _ in _iter_matches(quoted, padded):
             return Loss(row, _RESPELLED, to_text(field))
-        if Use.ORDER in self.use and Use.SPELLING not in self.use:
+        is_label = self.is_identifier or _VERSION.search(field.path.text)
+        if Use.ORDER in self.use and Use.SPELLING not in self.use and not is_label:
             return None
         numbers = cast("list[float]", column.values.tolist())
         for row, text in _iter_matches(texts, NUMBER):

@@ -11,9 +11,9 @@ from typing import Final
 
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 
-from ..bindings import Binding, Column, Relation
+from ..bindings import Binding, Column
 from ..constant_times import get_arguments, get_cast_type
-from ..expressions import get_string, has_star, is_aggregate, keeps_rows, list_alike, list_sort_keys
+from ..expressions import get_string, has_star, list_alike, list_sort_keys
 from ..json_arguments import FUNCTIONS as JSON_FUNCTIONS
 from ..syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text
 
@@ -23,17 +23,24 @@ _ARITHMETIC: Final = re.compile(
 )
 EXTREME: Final = re.compile(r"min|max|greatest|least")
 BY_SECOND: Final = re.compile(r"arg_?m(in|ax)\w*|m(in|ax)_by")
-NESTING: Final = re.compile(r"list|array_agg|list_value|row|struct_pack")
+BY_FIRST: Final = re.compile(
+    r"min|max|median|quantile(_disc)?|(list|array)_(min|max|median|(reverse_)?sort|grade_up|aggr(egate)?)"
+)
 INEQUALITY: Final = re.compile(r"COMPARE_(LESS|GREATER|BETWEEN|NOT_BETWEEN)")
-_PICKS_ANY: Final = re.compile(rf"{EXTREME.pattern}|{NESTING.pattern}|ifnull")
+SUBSCRIPTS: Final = frozenset(("ARRAY_EXTRACT", "ARRAY_SLICE", "STRUCT_EXTRACT"))
+_PICKS_ANY: Final = re.compile(rf"{EXTREME.pattern}|list|array_agg|(list|array)_value|row|struct_pack|ifnull")
 _PICKS_FIRST: Final = re.compile(
     rf"nullif|unnest|unlist|[lr]?trim|mode|lag|lead|first|last|(any|first|last|nth)_value|{BY_SECOND.pattern}"
+    r"|(list|array|struct)_(extract|element|slice|first|last|distinct|reverse|filter)"
 )
 _TEXTUAL: Final = re.compile(
     r"!?~~.*|\|\||concat\w*|upper|lower|len(gth)?|left|right|replace|contains|\w+_with|(regexp|str|substr|split)\w*"
-    r"|[lr]?trim|[lr]pad|md5|hash|histogram|mode|approx_count_distinct|listagg|group_concat"
+    r"|[lr]?trim|[lr]pad|md5|hash|listagg|group_concat"
 )
-_ANY_TYPE: Final = re.compile(rf"{_PICKS_ANY.pattern}|{_PICKS_FIRST.pattern}|if|count|typeof|arbitrary|to_json")
+_ANY_TYPE: Final = re.compile(
+    rf"{_PICKS_ANY.pattern}|{_PICKS_FIRST.pattern}|if|count|histogram|approx_count_distinct"
+    r"|typeof|arbitrary|to_json"
+)
 
 
 class Use(Flag):
@@ -46,7 +53,7 @@ class Use(Flag):
     NUMBER = auto()
     """An expression may not accept text. This is assumed of every function that is not known to accept it."""
     SPELLING = auto()
-    """The values are grouped, equated or read as text."""
+    """The values are read as text, or equated with it."""
 
 
 def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:
@@ -63,7 +70,8 @@ def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:
         use = _classify(node)[0] if id(node) in binding.receivers else by_node.get(id(node), Use.OTHER)
         for name in list_stored([column], binding) if column else ():
             uses[name] |= use
-    further = [*map(_classify_other, expressions), *(pair for one in binding.queries for pair in _iter_keys(one))]
+    by_all = [one for one in binding.queries if any(map(has_star, list_sort_keys(get_nodes(one.node, "modifiers"))))]
+    further = [*map(_classify_other, expressions), *((Use.ORDER, one.columns) for one in by_all)]
     for use in (Use.NUMBER, Use.SPELLING, Use.ORDER):
         for name in list_stored((one for own, values in further if own is use for one in values), binding):
             uses[name] |= use if uses[name] & (Use.OTHER | Use.ORDER) else Use.NONE
@@ -108,32 +116,20 @@ def _classify_other(node: Json) -> tuple[Use, list[Json]]:
         return Use.SPELLING, [get_node(node, "child")]
     if _classify(node)[0] is Use.DOCUMENT or _ARITHMETIC.fullmatch(function) or INEQUALITY.match(kind):
         return Use.NONE, []
-    if node.get("distinct") or _TEXTUAL.fullmatch(function):
+    if _TEXTUAL.fullmatch(function):
         return Use.SPELLING, get_arguments(node)
     alike = get_arguments(node)[1:] if function == "if" else list_alike(node)
     alike = [one for one in alike if get_node(one, "literal").get("kind") != "NULL_LITERAL"]
-    if kind.startswith("COMPARE_") or function == "nullif" or any(get_string(one) is not None for one in alike):
+    if any(get_string(one) is not None for one in alike):
         return Use.NONE if any(map(_is_short_number, alike)) else Use.SPELLING, alike
     if len(alike) > 1:
-        return Use.NUMBER, alike
+        return Use.NONE if kind.startswith("COMPARE_") or function == "nullif" else Use.NUMBER, alike
     return Use.NONE if _ANY_TYPE.fullmatch(function) else Use.NUMBER, get_arguments(node)
 
 
-def _iter_keys(query: Relation) -> Iterator[tuple[Use, Sequence[Json | Column]]]:
-    """Yield the keys by which a query groups or joins, and those of ORDER BY ALL."""
-    node, modifiers = query.node, get_nodes(query.node, "modifiers")
-    if any(map(has_star, list_sort_keys(modifiers))):
-        yield Use.ORDER, query.columns
-    if not keeps_rows(node):
-        yield Use.SPELLING, [one for one in query.columns if not is_aggregate(one.expression or {})]
-    for one in (node, *modifiers, *query.expressions):
-        for name in {"group_expressions", "distinct_on_targets", "partitions"} & one.keys():
-            yield Use.SPELLING, get_nodes(one, name)
-    for name in {fold_name(one.name) for join in query.joins for one in join.using}:
-        yield Use.SPELLING, [one.columns[name] for one in query.sources if name in one.columns]
-
-
-def iter_values(expressions: Iterable[Json | Column], binding: Binding | None = None) -> Iterator[Json | Column]:
+def iter_values(
+    expressions: Iterable[Json | Column], binding: Binding | None = None, *, only_leaves: bool = False
+) -> Iterator[Json | Column]:
     """Yield these expressions and those whose values they may return. A binding adds the columns behind names."""
     pending, seen = [*expressions], set[int]()
     reshaped = None
@@ -141,33 +137,45 @@ def iter_values(expressions: Iterable[Json | Column], binding: Binding | None = 
         if id(node := pending.pop()) in seen:
             continue
         seen.add(id(node))
-        yield node
-        unknown = ""
         if isinstance(node, Column):
-            pending += node.inputs or filter(None, [node.expression])
-            unknown = "" if node.inputs or node.expression or node.stored else node.name
-        elif binding is not None and (column := binding.resolve(node)) is not None:
-            pending.append(column)
-        elif _PICKS_ANY.fullmatch(function := get_text(node, "function_name").lower()):
-            pending += get_arguments(node)
-        elif function == "if":
-            pending += get_arguments(node)[1:]
-        elif _PICKS_FIRST.fullmatch(function):
-            pending += get_arguments(node)[:1]
-        elif node.get("type") in {"OPERATOR_COALESCE", "CASE_EXPR"}:
-            pending += list_alike(node)
+            inputs, unknown = [*(node.inputs or filter(None, [node.expression]))], "" if node.stored else node.name
         else:
-            unknown = "".join(get_strings(node, "column_names")[-1:])
-        if unknown and binding is not None:
+            inputs, unknown = _list_inputs(node, binding), "".join(get_strings(node, "column_names")[-1:])
+        if not (inputs and only_leaves):
+            yield node
+        pending += inputs
+        if unknown and not inputs and binding is not None:
             reshaped = _find_reshaped(binding) if reshaped is None else reshaped
-            pending += reshaped.pop(fold_name(unknown), ())
+            pending += reshaped.get(fold_name(unknown), reshaped[""])
+
+
+def _list_inputs(node: Json, binding: Binding | None) -> Sequence[Json | Column]:
+    if binding and (column := binding.resolve(node)):
+        return [column]
+    if binding and node.get("class") == "STAR":
+        sources = [one for star in binding.stars if star.node is node for one in star.items]
+        sources += [one for use, one in binding.whole_rows if use is node]
+        return [one for source in sources for one in (*source.columns.values(), *get_nodes(source.node, "aggregates"))]
+    function, receiver = get_text(node, "function_name").lower(), binding and binding.receivers.get(id(node))
+    arguments = [receiver, *get_arguments(node)] if receiver else get_arguments(node)
+    if _PICKS_ANY.fullmatch(function) or function == "if":
+        return arguments[function == "if" :]
+    if _PICKS_FIRST.fullmatch(function) or BY_FIRST.fullmatch(function) or "column_names" in node:
+        return arguments[:1]
+    if node.get("type") in SUBSCRIPTS:
+        return get_nodes(node, "children")[:1]
+    return list_alike(node) if node.get("type") in {"OPERATOR_COALESCE", "CASE_EXPR"} else []
 
 
 def _find_reshaped(binding: Binding) -> dict[str, list[Json | Column]]:
-    """Return the values behind the columns of PIVOT, UNPIVOT and `unnest`, which the binder leaves unknown, by name."""
+    """Return the values behind the columns of PIVOT, UNPIVOT and `unnest`, which the binder leaves unknown, by name.
+
+    The empty name stands for all others.
+    """
     found = defaultdict[str, list[Json | Column]](list)
     for node, source in binding.whole_rows:
         if node.get("type") == "PIVOT":
+            found[""] += get_nodes(node, "aggregates")
             for name, column in source.columns.items():
                 found[name].append(column)
             entries = [

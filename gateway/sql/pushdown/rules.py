@@ -69,15 +69,12 @@ def plan_statement(binding: Binding) -> list[SelectPlan | Rejection]:
     """Plan each SELECT of a statement that reads a topic."""
     reader, repeated = InputReader(binding), find_repeated_nodes(binding)
     plans: list[tuple[Json, SelectPlan | Rejection]] = []
-    can_format = not any(list_misplaced_modifiers(one.node) for one in binding.queries)
     for select in binding.selects[:SELECTS_MAX]:
         node = select.node
         if (scope := reader.find_topic(select)) is None:
             sources = dict.fromkeys([*select.sources, *(one for join in select.joins for one in join.right)])
             tables = [one.relation.table for one in sources if one.relation.table in one.relation.tables]
             plans += [(node, Rejection(name, "FROM joins or samples it")) for name in tables]
-        elif not can_format:
-            plans.append((node, Rejection(scope.table, "a clause follows a LIMIT in parentheses")))
         elif id(node) in repeated:
             plans.append((node, Rejection(scope.table, "the ORDER BY of a set operation repeats an expression")))
         else:

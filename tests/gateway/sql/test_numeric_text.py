@@ -64,6 +64,17 @@ async def test_a_join_by_name_keeps_fractions_and_hexadecimal_text_still_matches
         await topics.produce("t", values, schema=SCHEMA)
         for text, expected in {
             "SELECT qty FROM t WHERE word = 16": [(16,)],
+            "SELECT nullif(word, 16) FROM t": [("6.5",), ("7",), (None,)],
+            "SELECT nullif(nullif(word, 7), 6) = 7 FROM t WHERE qty < 9": [(False,), (None,)],
+            f"SELECT b.q FROM {texts} FULL JOIN (SELECT '5.5' q) USING (q) JOIN {numbers} USING (q)": [(7,), (16,)],
+            f"SELECT b.q FROM {numbers} NATURAL FULL JOIN (SELECT 1 q) NATURAL JOIN {texts}": [(7,), (16,)],
+            f"FROM {numbers} JOIN (SELECT COLUMNS('q') FROM {texts}) USING (q)": [(7,), (16,)],
+            f"FROM {numbers} NATURAL JOIN (SELECT COLUMNS('q') FROM {texts})": [(7,), (16,)],
+            f"FROM {numbers} JOIN unnest(['6.5', '6']) u(q) USING (q)": [(6,)],
+            f"FROM (SELECT COLUMNS('q') FROM {texts}) WHERE q = 7": [("7",)],
+            f"FROM {texts} WHERE #1 = 7": [("7",)],
+            f"FROM {texts} WHERE COLUMNS(*) = 7": [("7",)],
+            "SELECT len([w FOR w IN list(word) IF w = 7]) FROM t": [(1,)],
             f"FROM {texts} JOIN {numbers} USING (q)": [("0x10",), ("7",)],
             f"FROM {numbers} NATURAL JOIN {texts}": [(7,), (16,)],
             f"SELECT a.*, b.* FROM {texts} LEFT JOIN {numbers} USING (q)": [("0x10", 16), ("6.5", None), ("7", 7)],

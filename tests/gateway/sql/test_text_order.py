@@ -18,7 +18,7 @@ AMBIGUOUS = {
     "SELECT max({}) FROM t": (100, "9.50"),
     "SELECT min({}) OVER () FROM t": (9.5, "10.25"),
     "SELECT max({}, 1) FROM t": ([100], ["9.50"]),
-    "SELECT count(*) FROM t WHERE {} > '50'": (1, 1),
+    "SELECT symbol FROM t WHERE {} > '50'": ("c", "a"),
     "SELECT count(*) FROM t WHERE {} BETWEEN '10' AND '20'": (2, 3),
     "SELECT symbol FROM t ORDER BY {}": ("a", "b"),
     "SELECT {} FROM t ORDER BY 1 LIMIT 1": (9.5, "10.25"),
@@ -31,7 +31,7 @@ AMBIGUOUS = {
     "SELECT first(symbol ORDER BY {}) FROM t": ("a", "b"),
     "SELECT symbol FROM t QUALIFY rank() OVER (ORDER BY {}) = 1": ("a", "b"),
     "SELECT list_sort(list({}))[1] FROM t": (9.5, "10.25"),
-    "WITH c AS (SELECT {} AS p FROM t) SELECT count(*) FROM c a ASOF JOIN c b ON a.p > b.p": (3, 3),
+    "WITH c AS (SELECT {} AS p FROM t) SELECT min(a.p::REAL) FROM c a ASOF JOIN c b ON a.p > b.p": (10.25, 9.5),
     "SELECT max(if(symbol > '', {}, NULL)) FROM t": (100, "9.50"),
     "FROM (SELECT 'a' AS s, {} AS p FROM t) PIVOT (max(p) FOR s IN ('a'))": (100, "9.50"),
     "SELECT max(v) FROM (UNPIVOT (SELECT symbol, {} AS p FROM t) ON p INTO NAME n VALUE v)": (100, "9.50"),
@@ -44,8 +44,36 @@ AMBIGUOUS = {
     "SELECT {} FROM t GROUP BY 1 ORDER BY 1": (9.5, "10.25"),
     "SELECT list(symbol ORDER BY {})[1] FROM t": ("a", "b"),
     "SELECT percentile_disc(0) WITHIN GROUP (ORDER BY {}) FROM t": (9.5, "10.25"),
+    "SELECT max([{}][1]) FROM t": (100, "9.50"),
+    "SELECT max(r.p) FROM (SELECT struct_pack(p := {}) AS r FROM t)": (100, "9.50"),
+    "SELECT max(({}, symbol))[2] FROM t": ("c", "a"),
+    "SELECT max(a) FROM (SELECT _ts, 'a' AS s, {} AS p FROM t) PIVOT (first(p) FOR s IN ('a'))": (100, "9.50"),
+    "FROM (SELECT symbol, 'a' AS s, {} AS p FROM t) PIVOT (first(p) FOR s IN ('a')) ORDER BY 2": ("a", "b"),
+    "SELECT symbol FROM t WHERE {0} >= ALL (SELECT {0} FROM t)": ("c", "a"),
+    "SELECT list(DISTINCT {0} ORDER BY {0})[1] FROM t": (9.5, "10.25"),
+    "SELECT quantile_disc({}, [0, 1])[1] FROM t": (9.5, "10.25"),
+    "SELECT DISTINCT ON (_partition) {} AS p FROM t ORDER BY p, _ts": (9.5, "10.25"),
+    "SELECT (SELECT max({}) FROM t), count(*) FROM t": (100, "9.50"),
+    "SELECT max({}) FROM (FROM t ORDER BY _ts DESC LIMIT 3)": (100, "11.00"),
+    "(SELECT symbol FROM t ORDER BY _ts LIMIT 3) ORDER BY {}": ("a", "b"),
+    "SELECT {}, random() FROM t ORDER BY 1": (9.5, "10.25"),
+    "SELECT count(*) FROM t WHERE {} >= '9.500'": (4, 0),
 }
 CLEAR = {
+    "SELECT count(*) FROM t WHERE price > '50'": (1,),
+    "SELECT arg_max(_offset, price), quantile_disc(price, 1) FROM t GROUP BY symbol ORDER BY symbol": (0, "9.50"),
+    "SELECT list_sort(list(price)), max(price, 1) FROM t WHERE symbol = 'b'": (["10.25", "11.00"], ["11.00"]),
+    "FROM (SELECT symbol, price FROM t) PIVOT (max(price) FOR symbol IN ('a', 'b'))": ("9.50", "11.00"),
+    "SELECT a.price FROM t a JOIN t b ON a.symbol = b.symbol AND a.price > b.price": ("11.00",),
+    "SELECT symbol, price FROM t UNION SELECT symbol, rate FROM t ORDER BY symbol, 2": ("a", "0.05"),
+    "SELECT price FROM t ORDER BY rank() OVER (ORDER BY symbol), (SELECT price)": ("9.50",),
+    "SELECT price FROM t WHERE symbol > 'a' QUALIFY row_number() OVER (ORDER BY price) = 1": ("10.25",),
+    "SELECT DISTINCT ON (_partition) price FROM t WHERE symbol > 'a' ORDER BY price": ("10.25",),
+    "SELECT price AS p, count(*) FROM t WHERE symbol = 'b' GROUP BY ALL ORDER BY max(_ts), p": ("10.25", 1),
+    "SELECT unnest([price]) AS p FROM t ORDER BY _ts, p": ("9.50",),
+    "SELECT price AS p, p AS q FROM t ORDER BY _ts, q": ("9.50", "9.50"),
+    """SELECT "max(price)" FROM (SELECT max(price) FROM t WHERE symbol = 'b')""": ("11.00",),
+    "SELECT string_agg(price, '|' ORDER BY price), sum(1 ORDER BY price) FROM t WHERE symbol = 'b'": ("10.25|11.00", 2),
     "SELECT max(rate) AS rate FROM t GROUP BY symbol ORDER BY rate": ("0.05",),
     "SELECT trim(rate) AS rate, 5, count(*) FROM t GROUP BY ALL ORDER BY 3, 2, rate": ("0.05", 5, 1),
     "SELECT rate FROM t GROUP BY ROLLUP (rate) ORDER BY rate NULLS FIRST": (None,),
@@ -82,18 +110,39 @@ CLEAR = {
 }
 
 
-async def test_an_ambiguous_order_fails_with_a_cast_for_each_meaning(tmp_path):
+@pytest.mark.parametrize("step", [2, pytest.param(1, marks=pytest.mark.evidence)])
+async def test_an_ambiguous_order_fails_with_a_cast_for_each_meaning(tmp_path, step):
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", TRADES[:1], schema=Schema.of({"declared": "string"}))
         await topics.node.seal(topics.node.node.topics.get("t"))
         await topics.produce("t", TRADES[1:])
-        cases = [("price", *one) for one in AMBIGUOUS.items()]
+        cases = [("price", *one) for one in AMBIGUOUS.items()][::step]
         for name, text, expected in [*cases, ("id", "SELECT max({}) FROM t", (10**29 + 1, "9" * 29))]:
-            with pytest.raises(InvalidQueryError, match=f"^The values of {name}") as raised:
+            with pytest.raises(InvalidQueryError, match=f"^The values of {name} .* different result") as raised:
                 await topics.rows(text.format(name))
             casts = re.findall(r"(\w*CAST\(.*?\)) for", str(raised.value))
             assert [(await topics.rows(text.format(one)))[0][0] for one in casts] == [*expected], text
-        for text, expected in CLEAR.items():
+        for text, expected in [*CLEAR.items()][::step]:
             assert (await topics.rows(text))[0] == expected, text
         result = await run_query(topics.sql, "SELECT max(rate) FROM t WHERE rate < ?", ["0.2"])
         assert result.to_pylist() == [{"max(rate)": "0.15"}]
+        result = await run_query(topics.sql, "SELECT price FROM t WHERE price LIKE ? ORDER BY 1 LIMIT ?", ["1%", 1])
+        assert result.to_pylist() == [{"price": "10.25"}]
+
+
+async def test_ties_volatile_functions_and_long_results_are_no_difference(tmp_path):
+    values = [{"g": n % 2, "price": f"{10 ** (n % 2) + n * 7 % 9}.{n % 5}", "x": n / 7} for n in range(1000)]
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", values)
+        for text, count in {
+            "SELECT x, range FROM t, range(20) WHERE g = 1 ORDER BY price": 10_000,
+            "SELECT x FROM t WHERE g = 1 ORDER BY price DESC LIMIT 30": 30,
+            "SELECT x, row_number() OVER (PARTITION BY g ORDER BY price) FROM t": 1000,
+            "SELECT arg_max(x, price), sum(x * range), list(x ORDER BY price)[9] FROM t, range(9) GROUP BY g": 2,
+            "SELECT max(price), now(), random(), uuid(), uuidv7() FROM t GROUP BY g LIMIT 1": 1,
+            "SELECT x FROM (FROM t USING SAMPLE 20) ORDER BY g, price": 20,
+            "SELECT x FROM t WHERE g = 1 AND price > '12' LIMIT 3": 3,
+        }.items():
+            assert len(await run_query(topics.sql, text)) == count, text
+        text = "SELECT random() FROM t, range(9) ORDER BY g, price"
+        assert await run_query(topics.sql, text) != await run_query(topics.sql, text)

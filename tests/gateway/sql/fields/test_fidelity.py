@@ -77,14 +77,29 @@ async def test_mixed_numbers_are_text_only_where_their_spelling_counts(tmp_path)
         "SELECT max(x) FROM (SELECT m AS x FROM t)": (100,),
         "SELECT m FROM t ORDER BY m DESC LIMIT 1": (100,),
         "SELECT m FROM t ORDER BY ALL DESC": (100,),
-        "SELECT m, count(*) FROM t WHERE k < 2 GROUP BY m ORDER BY m DESC": ("9.50", 1),
+        "SELECT m, count(*) FROM t WHERE k < 2 GROUP BY m ORDER BY m DESC": (9.5, 2),
+        "SELECT DISTINCT m FROM t ORDER BY m DESC": (100,),
+        "SELECT firmware, count(*) FROM t WHERE k < 2 GROUP BY 1 ORDER BY 1 DESC": ("9.50", 1),
         "SELECT coalesce(m, '') FROM t WHERE m LIKE '%.50' ORDER BY m": ("9.50",),
         "SELECT count(DISTINCT m), count(DISTINCT doc) FROM t": (4, 4),
     }
     values = [(9.5, {"a": 1}), ("9.50", "12"), (10, 12), ("100", '"12"')]
     async with open_topics(tmp_path) as topics:
-        await topics.produce("t", [{"k": k, "m": m, "doc": doc} for k, (m, doc) in enumerate(values)])
+        await topics.produce("t", [{"k": k, "m": m, "firmware": m, "doc": doc} for k, (m, doc) in enumerate(values)])
         assert {text: (await topics.rows(text))[0] for text in results} == results
+
+
+async def test_a_far_time_can_replace_a_field_with_nanoseconds(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"ts": "2026-01-05T09:30:00.000001001Z"}, {}])
+        for value in (
+            "coalesce(ts, '9999-12-31')",
+            "CASE WHEN ts < now() OR _offset = 0 THEN ts ELSE DATE '9999-12-31' END",
+        ):
+            text = f"SELECT year({value}), microsecond({value}), {value} > '3000-01-01' FROM t ORDER BY _ts"
+            assert await topics.rows(text) == [(2026, 1, False), (9999, 0, True)]
+            assert [one.affects_result for one in await topics.warnings(text)] == [True]
+        assert await topics.rows("SELECT epoch_ns(min(coalesce(ts, 'infinity'))) FROM t") == [(NS + 1001,)]
 
 
 async def test_suggested_declarations_read_times_in_the_right_unit(tmp_path, monkeypatch):

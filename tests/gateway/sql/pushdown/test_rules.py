@@ -256,8 +256,9 @@ async def test_a_rewritten_statement_never_loses_the_parentheses_around_a_limit(
                 assert await read(f"({rewritten} {clauses}") == await read(f"({plain} {clauses}") != []
             assert await read(f"({rewritten} LIMIT 3) ORDER BY _offset DESC") == [2, 1, 0]
             assert await read(f"({rewritten} LIMIT 3) ORDER BY -_offset") == [2, 1, 0]
-            with pytest.raises(InvalidQueryError, match="Use a subquery"):
-                await read(f"({rewritten} LIMIT 4) ORDER BY -COLUMNS('_offset')")
+            nested = f"({rewritten} LIMIT 3) ORDER BY -COLUMNS('_offset')"
+            assert await read(nested) == await read(f"WITH c AS ({nested}) FROM c") == [2, 1, 0]
+            assert await read(f"(({nested} LIMIT 2) OFFSET 1) UNION ALL ({nested}) ORDER BY 1") == [0, 1, 1, 2]
         assert await read(f"SELECT * FROM ({rewritten} LIMIT 4) OFFSET 2") == [2, 3]
         assert await read(f"({rewritten} OFFSET 2) LIMIT 2") == [2, 3]
 
