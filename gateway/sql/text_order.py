@@ -20,13 +20,14 @@ from .error_hints import OWN_ERROR_MARK
 from .errors import DuckDbError, SqlFault
 from .execution import StatementExecutor
 from .expressions import (
+    NULL,
     get_integer,
-    has_star,
     is_aggregate,
     iter_expressions,
     list_alike,
     list_sort_keys,
     make_call,
+    make_integer,
     make_reference,
     replace_node,
     wrap,
@@ -37,7 +38,7 @@ from .modifier_nesting import nest_query
 from .number_texts import choose_cast
 from .process import SqlConnection
 from .quoting import quote_name
-from .syntax_tree import Json, get_node, get_nodes, get_path, get_text, set_path
+from .syntax_tree import Json, get_node, get_nodes, get_path, get_text, set_path, to_canonical_json
 
 _ADD: Final = "add_sort_prefix"
 _ONLY: Final = "only_sort_prefix"
@@ -124,14 +125,22 @@ class OrderCheck:
     def _format_digest(self, connection: SqlConnection) -> str:
         for item in self._binding.list_unnamed():
             item["alias"] = self._draft.parser.format_expression(connection, item)
+        keys = {
+            one.query: [own.node for own in self._orderings if own.query is one.query]
+            for one in self._orderings
+            if one.query
+        }
+        sorts = {own: _locate_keys(own, marked, self._binding) for own, marked in keys.items()}
         # `wrap` moves a node's content, so a call must be complete before it is wrapped as an operand.
         operands = {id(one): (one, macro) for own in self._orderings for one, macro in _rewrite_call(own)}
         for call in {id(one.node): one.node for one in self._orderings if "function_name" in one.node}.values():
             wrap(call, partial(make_call, _REMOVE))
         for one, macro in operands.values():
-            wrap(one, partial(make_call, macro))
-        for query in dict.fromkeys(one.query for one in self._orderings if one.query):
-            _rewrite_sort(query, [one.node for one in self._orderings if one.query is query], self._binding)
+            is_null = self._draft.inputs.parameters.get(get_text(one, "identifier"), "") is None
+            if not is_null and one.get("literal") != NULL["literal"]:  # The macros need a type.
+                wrap(one, partial(make_call, macro))
+        for query, positions in sorts.items():
+            _rewrite_sort(query, keys[query], positions)
         for one in self._orderings:
             if "subquery" in one.node:
                 nest_query(select := get_node(get_node(one.node, "subquery"), "node"))
@@ -165,9 +174,13 @@ def _iter_orderings(binding: Binding) -> Iterator[_Ordering]:
     results = {id(one.node): one.columns for one in binding.queries}
     for query in binding.queries:
         for key in list_sort_keys(get_nodes(query.node, "modifiers")):
-            is_open = key["class"] == "STAR" or (get_integer(key) and id(key) not in binding.results)
-            items = get_nodes(query.node, "select_list") if query.is_opaque or "expr" in key else []
-            yield _Ordering(key, [], [key, *query.columns, *items] if is_open else [key], query)
+            if _is_all(key) and query.sure_count is None:
+                yield from (_Ordering(make_integer(at), [], [one], query) for at, one in enumerate(query.columns, 1))
+            elif 0 < (at := _find_position(key, query, binding)) <= len(query.columns[: query.sure_count]):
+                yield _Ordering(key, [], [query.columns[at - 1]], query)
+            else:
+                unknown = [*query.columns, *get_nodes(query.node, "select_list")] if at or _is_all(key) else []
+                yield _Ordering(key, [], [key, *unknown], query)
     for use in (*binding.expressions, *list_pivot_expressions(binding)):
         receiver = binding.receivers.get(id(use))
         arguments = [use, *get_arguments(use)] if receiver else get_arguments(use)
@@ -206,29 +219,52 @@ def _rewrite_call(ordering: _Ordering) -> Iterator[tuple[Json, str]]:
         yield get_arguments(use)[0] if one is use else one, _ADD if "function_name" in use else _ONLY
 
 
-def _rewrite_sort(query: Relation, keys: Sequence[Json], binding: Binding) -> None:
+def _is_all(key: Json) -> bool:
+    return key["class"] == "STAR" and not {"expr", "exclude_list"} & key.keys()
+
+
+def _find_position(key: Json, query: Relation, binding: Binding) -> int:
+    """Return the position of the result column that a sort key names or repeats, or 0."""
+    column, text, name = binding.resolve(key), to_canonical_json(key), get_path(key)[-1:]
+    for at, one in enumerate(query.columns[: query.sure_count], 1):
+        if column is not None:
+            is_same = column in (one, *one.inputs)
+        elif query.operands and name:
+            is_same = name == [one.name]
+        else:
+            is_same = any(
+                to_canonical_json(own.expression or {}) == text for own in (one.inputs if query.operands else [one])
+            )
+        if is_same:
+            return get_integer(key) or at
+    return get_integer(key) or 0
+
+
+def _locate_keys(query: Relation, marked: Sequence[Json], binding: Binding) -> dict[int, int]:
+    """Return the position of each sort key by its id. ALL becomes a list of positions, with those that are `marked`."""
+    modifiers, known = get_nodes(query.node, "modifiers"), {get_integer(one): one for one in marked}
+    for orders in (get_nodes(one, "orders") for one in modifiers):
+        if orders and _is_all(get_node(orders[0], "expression")) and query.sure_count is None:
+            keys = (known.get(at + 1, make_integer(at + 1)) for at in range(len(query.columns)))
+            orders[:1] = [orders[0] | {"expression": one} for one in keys]
+    return {id(one): _find_position(one, query, binding) for one in list_sort_keys(modifiers)}
+
+
+def _rewrite_sort(query: Relation, marked: Sequence[Json], positions: Mapping[int, int]) -> None:
     """Add the prefix to some keys. Inside a call, only an outer SELECT can refer to the columns of a result."""
-    modifiers = get_nodes(query.node, "modifiers")
-    positions = {id(one): at for at, one in enumerate(query.columns[: query.sure_count], 1)}
-
-    def find_outer_key(key: Json) -> Json | None:
-        if at := get_integer(key) or positions.get(id(binding.results.get(id(key)))):
-            return {"class": "POSITIONAL_REFERENCE", "type": "POSITIONAL_REFERENCE", "index": at}
-        return {**key} if query.operands or (has_star(key) and "expr" not in key) else None
-
-    outer = [(key, found) for key in list_sort_keys(modifiers) if (found := find_outer_key(key))]
-    if len(outer) == len(list_sort_keys(modifiers)) and "distinct_on_targets" not in modifiers[0]:
+    keys = list_sort_keys(modifiers := get_nodes(query.node, "modifiers"))
+    is_outer = all(positions[id(one)] or _is_all(one) for one in keys) and "distinct_on_targets" not in modifiers[0]
+    if is_outer := is_outer or bool(query.operands):
         nest_query(query.node, int(modifiers[0]["type"] == "DISTINCT_MODIFIER"))
-        for key, found in outer:
-            replace_node(key, found)
-    else:
-        for key in keys:
-            if (column := binding.results.get(id(key))) and column.query is query:
-                own = column.inputs[0] if column.inputs else column
-                replace_node(key, column.expression or make_reference(own.name, own.source.alias if own.source else ""))
-                key.pop("alias", None)
-                is_group = not any(is_aggregate(one) or one["class"] == "WINDOW" for one in iter_expressions(key))
-                if is_group and query.node.get("aggregate_handling") == "FORCE_AGGREGATES":
-                    wrap(key, partial(make_call, "first"))  # No expression can use a key of GROUP BY ALL.
-    for key in keys:
+    for key in keys if is_outer else marked:
+        if (at := positions.get(id(key), 0)) and is_outer:
+            replace_node(key, {"class": "POSITIONAL_REFERENCE", "type": "POSITIONAL_REFERENCE", "index": at})
+        elif 0 < at <= len(query.columns[: query.sure_count]):
+            own = [*(column := query.columns[at - 1]).inputs, column][0]
+            replace_node(key, column.expression or make_reference(own.name, own.source.alias if own.source else ""))
+            key.pop("alias", None)
+            is_group = not any(is_aggregate(one) or one["class"] == "WINDOW" for one in iter_expressions(key))
+            if is_group and query.node.get("aggregate_handling") == "FORCE_AGGREGATES":
+                wrap(key, partial(make_call, "first"))  # No expression can use a key of GROUP BY ALL.
+    for key in marked:
         wrap(key, partial(make_call, _ADD))

@@ -279,7 +279,8 @@ class FieldSearch:
 
     def _choose_field(self, found: FoundField) -> Field:
         field, values, stated = found
-        if stated is None and _reads_text_as_numbers(field := guess_field(field.path, values, is_query=True), values):
+        is_open = stated is None and field.kind is not AttributeType.STRING  # A second guess would be text again.
+        if is_open and _reads_text_as_numbers(field := guess_field(field.path, values, is_query=True), values):
             field = Field(AttributeType.STRING, field.path)
         unit = find_number_unit(values) if stated is None and field.kind is AttributeType.TIMESTAMP else None
         self.decoder.fidelities[field.path] = Fidelity(

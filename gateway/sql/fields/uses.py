@@ -163,7 +163,8 @@ def _list_inputs(node: Json, binding: Binding | None) -> Sequence[Json | Column]
     if _PICKS_FIRST.fullmatch(function) or BY_FIRST.fullmatch(function) or "column_names" in node:
         return arguments[:1]
     if node.get("type") in SUBSCRIPTS:
-        return get_nodes(node, "children")[:1]
+        operand = get_nodes(node, "children")[0]  # A stored column is text, whose parts are other values.
+        return [] if binding and any(one.stored for one in binding.list_origins(operand)) else [operand]
     return list_alike(node) if node.get("type") in {"OPERATOR_COALESCE", "CASE_EXPR"} else []
 
 

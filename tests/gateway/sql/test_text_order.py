@@ -60,6 +60,10 @@ AMBIGUOUS = {
     "SELECT count(*) FROM t WHERE {} >= '9.500'": (4, 0),
 }
 CLEAR = {
+    "SELECT order_id, price FROM t ORDER BY ALL": ("10.25", "10.25"),
+    "SELECT greatest(price, '1', NULL) FROM t ORDER BY price[1:2], _ts": ("10.25",),
+    "SELECT symbol, price FROM t GROUP BY ALL ORDER BY min(_ts), t.price": ("a", "9.50"),
+    "SELECT symbol, price FROM t UNION SELECT symbol, price FROM t ORDER BY t.symbol, price": ("a", "9.50"),
     "SELECT count(*) FROM t WHERE price > '50'": (1,),
     "SELECT arg_max(_offset, price), quantile_disc(price, 1) FROM t GROUP BY symbol ORDER BY symbol": (0, "9.50"),
     "SELECT list_sort(list(price)), max(price, 1) FROM t WHERE symbol = 'b'": (["10.25", "11.00"], ["11.00"]),
