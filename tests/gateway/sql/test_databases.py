@@ -61,3 +61,11 @@ def test_no_sandbox_reads_or_lists_the_files_of_iceberg_exports(tmp_path):
                 for function in ("read_text", "glob"):
                     with pytest.raises(duckdb.PermissionException):
                         cursor.execute(f"FROM {function}('{path}')").fetchall()
+
+
+def test_a_serial_database_has_one_thread_and_only_the_files_of_its_sandbox(tmp_path):
+    databases = Databases(tmp_path, 64, 2)
+    for folders, allowed in ((None, tmp_path), (frozenset(["a"]), tmp_path / "a")):
+        with databases.connect(Sandbox("ann", folders, is_serial=True)) as cursor:
+            text = "SELECT current_setting('threads'), current_setting('allowed_directories')"
+            assert cursor.sql(text).fetchall() == [(1, [f"{allowed}/"])]

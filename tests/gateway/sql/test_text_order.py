@@ -6,8 +6,9 @@ import pytest
 
 from store.errors import InvalidQueryError
 from store.model.schema import Schema
-from tests.gateway.sql.fields.test_resolver import open_topics
+from tests.gateway.sql.fields.test_resolver import Topics, open_topics
 from tests.gateway.sql.test_service import run_query
+from tests.support.postgres_listener import postgres_listener
 
 TRADES = [
     {"symbol": symbol, "price": price, "order_id": price, "declared": price, "rate": f"0.{n}5", "id": 10**29 - 2 + n}
@@ -150,3 +151,11 @@ async def test_ties_volatile_functions_and_long_results_are_no_difference(tmp_pa
             assert len(await run_query(topics.sql, text)) == count, text
         text = "SELECT random() FROM t, range(9) ORDER BY g, price"
         assert await run_query(topics.sql, text) != await run_query(topics.sql, text)
+
+
+@pytest.mark.system
+async def test_the_check_keeps_the_catalog_and_the_parameters_of_postgres(tmp_path):
+    async with postgres_listener(tmp_path) as served, await served.connect() as connection:
+        await Topics(served.node, served.sql).produce("t", TRADES)
+        text = "SELECT max(t.price), current_schema() FROM t, pg_class WHERE relname = 't' AND t.symbol = %s"
+        assert await (await connection.execute(text, ["b"])).fetchall() == [("11.00", "public")]
