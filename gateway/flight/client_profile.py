@@ -34,13 +34,13 @@ class ClientProfile:
     cannot call `getObject` on a column that is announced with one (apache/arrow-java#839), and DBeaver reads every
     timestamp that way. The driver takes the zone from the data, so the values do not change.
 
-    `needs_schema`: GetFlightInfo announces the schema of a query's result. ADBC would return that one instead of the
-    data's schema, which has the warnings.
+    `starts_early`: GetFlightInfo starts a query, so that the announced schema has its warnings. ADBC returns only that
+    schema, and not the one of the data.
     """
 
     parameter_typing: ParameterTyping = ParameterTyping.INFERRED
     hides_time_zones: bool = False
-    needs_schema: bool = True
+    starts_early: bool = False
     is_strict: bool = False
 
 
@@ -56,4 +56,4 @@ def read_client_profile(
             f"The {PARAMETER_TYPES_HEADER} header is {value[:200]!r}. Set it to 'typed', 'inferred' or 'text'."
         ) from error
     agent, is_strict = headers.get("user-agent", ""), parse_strict(headers.get("strict"), default=is_strict)
-    return ClientProfile(parameter_typing, agent == ARROW_JAVA_18_3_AGENT, not agent.startswith(ADBC_AGENT), is_strict)
+    return ClientProfile(parameter_typing, agent == ARROW_JAVA_18_3_AGENT, agent.startswith(ADBC_AGENT), is_strict)

@@ -1,4 +1,4 @@
-"""Executes Flight SQL commands. The server keeps no state between calls.
+"""Executes Flight SQL commands. The server needs no state between calls.
 
 A ticket is the command itself, and a prepared statement's handle contains its text and its bound values. Authorization
 is checked when the data is read.
@@ -74,7 +74,7 @@ class FlightSql:
             table = await anyio.to_thread.run_sync(run_metadata_command, request, topics, self.version, client)
             return FlightResult(table.schema, _iter_batches(table))
         text, values = _parse_statement(request)
-        result = await self.sql.query(text, values, requester, is_announced=client.needs_schema)
+        result = await self.sql.query(text, values, requester, is_announced=not client.starts_early)
         result = await make_strict(result) if client.is_strict else result
         schema = to_flight_schema(result.schema)
         metadata = warnings_metadata(result.meta.warnings)

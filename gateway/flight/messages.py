@@ -21,6 +21,8 @@ SQL: Final = "type.googleapis.com/arrow.flight.protocol.sql."
 UNKNOWN_COUNT: Final = -1
 DATA_BODY_TAG: Final = b"\xc2\x3e"
 """The start of `FlightData.data_body`: field 1000, length-delimited."""
+NONCE_TAG: Final = b"\x7a\x10"
+"""The start of a field of 16 bytes that `Any` does not have. It makes a ticket unique without changing its command."""
 REPEATED_MAX: Final = 10_000
 """The limit on the values of a repeated field. Handling more would block the event loop for too long."""
 
@@ -72,12 +74,12 @@ def extract_command(descriptor: FlightDescriptor) -> Message:
     return decode_command(descriptor.cmd)
 
 
-def encode_flight_info(schema: bytes, descriptor: FlightDescriptor) -> bytes:
-    """Encode a FlightInfo whose ticket is the command, and whose only endpoint is the node that got the request."""
+def encode_flight_info(schema: bytes, descriptor: FlightDescriptor, ticket: bytes) -> bytes:
+    """Encode a FlightInfo whose only endpoint is the node that got the request."""
     return FlightInfo(
         schema=schema,
         flight_descriptor=descriptor,
-        endpoint=[FlightEndpoint(ticket=Ticket(ticket=descriptor.cmd))],
+        endpoint=[FlightEndpoint(ticket=Ticket(ticket=ticket))],
         total_records=UNKNOWN_COUNT,
         total_bytes=UNKNOWN_COUNT,
     ).SerializeToString()

@@ -32,6 +32,7 @@ class FlightServer:
     def __init__(self, service: "FlightService", settings: FlightSettings, tls: ReloadingTls | None) -> None:
         """Create the server. Raises SetupError if the TLS files cannot be used."""
         self._settings = settings
+        self._service = service
         self._tls = tls
         self._credentials = None if tls is None else _make_credentials(tls)
         self._watcher: asyncio.Task[None] | None = None
@@ -65,6 +66,7 @@ class FlightServer:
     async def close(self) -> None:
         """Stop the server. Running calls get `close_s` seconds to finish and are then cancelled."""
         await self._server.stop(self._settings.close_s)
+        await self._service.close()
         if self._watcher is not None:
             self._watcher.cancel()
             await asyncio.gather(self._watcher, return_exceptions=True)

@@ -7,16 +7,19 @@ Results are streamed with backpressure: at most one message waits in the connect
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
+import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
-from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
 from typing import Final, TypeVar
 
 import anyio.to_thread
 import grpc
 import grpc.aio
+from google.protobuf.message import Message
 
+from raft.tasks import TaskSet, start_task
 from sharding.access.interfaces import WILDCARD, Operation, QuotaKey, Requester, ResourceType
-from sharding.api.admission import get_ticket
+from sharding.api.admission import QueryTicket, get_ticket
 from sharding.errors import ForbiddenError, TimedOutError
 
 from ..audit import AuditOutcome
@@ -29,12 +32,12 @@ from .columns import announce_schema, encode_batch_messages, encode_schema_messa
 from .commands import FlightResult, FlightSql, QueryCommand
 from .error_map import to_grpc_status
 from .errors import FlightWireError, NotOfferedError, TooManyError
-from .messages import decode_command, decode_message, encode_command, encode_flight_info, extract_command
+from .messages import NONCE_TAG, decode_command, decode_message, encode_command, encode_flight_info, extract_command
 from .metrics import FlightMetrics
 from .protocol import flight_pb2 as pb
 from .protocol.flight_sql_pb2 import DoPutPreparedStatementResult
 from .session_options import get_session_options, set_session_options
-from .settings import REQUEST_BYTES_MAX, FlightSettings
+from .settings import HELD_RESULTS_MAX, HOLD_S, REQUEST_BYTES_MAX, FlightSettings
 
 SERVICE: Final = "arrow.flight.protocol.FlightService"
 ACTIONS: Final = {
@@ -46,6 +49,7 @@ ACTIONS: Final = {
 }
 
 Context = grpc.aio.ServicerContext[bytes, bytes]
+HeldKey = tuple[bytes, Requester, ClientProfile]
 T = TypeVar("T")
 
 
@@ -66,6 +70,11 @@ class FlightService:
         self._throttle = throttle
         self._settings = settings
         self._metrics = metrics
+        self._held: dict[HeldKey, tuple[FlightResult, QueryTicket, asyncio.Task[None]]] = {}
+        self._expiries = TaskSet()
+
+    async def close(self) -> None:
+        await self._expiries.close()
 
     def make_handler(self) -> grpc.GenericRpcHandler:
         unary, stream = grpc.unary_unary_rpc_method_handler, grpc.unary_stream_rpc_method_handler
@@ -129,9 +138,27 @@ class FlightService:
 
     async def _get_flight_info(self, request: bytes, context: Context, requester: Requester) -> bytes:
         descriptor = decode_message(pb.FlightDescriptor, request)
-        if not self._read_client(context).needs_schema and isinstance(extract_command(descriptor), QueryCommand):
-            return encode_flight_info(b"", descriptor)
-        return encode_flight_info(await self._announce_schema(descriptor, context, requester), descriptor)
+        command, client = extract_command(descriptor), self._read_client(context)
+        if not (client.starts_early and isinstance(command, QueryCommand)):
+            schema = await self._announce_schema(descriptor, context, requester)
+            return encode_flight_info(schema, descriptor, descriptor.cmd)
+        key = descriptor.cmd + NONCE_TAG + secrets.token_bytes(16), requester, client
+        with ExitStack() as on_error:
+            # The result outlives this call's ticket, and erasures and the memory budget must still reach it.
+            ticket = on_error.enter_context(self._sql.node.streams.admission.open(str(requester.principal)))
+            result = await self._execute(command, requester, client)
+            on_error.pop_all()
+        self._held[key] = result, ticket, self._expiries.add(start_task("Flight result expiry", self._expire(key)))
+        return encode_flight_info(announce_schema(result.schema, client), descriptor, key[0])
+
+    async def _expire(self, key: HeldKey) -> None:
+        try:
+            await asyncio.sleep(HOLD_S if len(self._held) <= HELD_RESULTS_MAX else 0)
+        finally:
+            if key in self._held:
+                result, ticket, _ = self._held.pop(key)
+                with ticket:
+                    await result.batches.aclose()
 
     async def _get_schema(self, request: bytes, context: Context, requester: Requester) -> bytes:
         descriptor = decode_message(pb.FlightDescriptor, request)
@@ -142,24 +169,30 @@ class FlightService:
             await self._sql.get_schema(extract_command(descriptor), requester), self._read_client(context)
         )
 
-    async def _do_get(self, request: bytes, context: Context, requester: Requester) -> None:
-        command = decode_command(decode_message(pb.Ticket, request).ticket)
-        is_metered = isinstance(command, QueryCommand)
-        if is_metered and self._throttle.wait_ms(requester, QuotaKey.CONSUMER_BYTE_RATE):
+    async def _execute(self, command: Message, requester: Requester, client: ClientProfile) -> FlightResult:
+        if isinstance(command, QueryCommand) and self._throttle.wait_ms(requester, QuotaKey.CONSUMER_BYTE_RATE):
             raise TooManyError(
                 f"{requester.principal} has exceeded the {QuotaKey.CONSUMER_BYTE_RATE} quota. Try again later."
             )
-        identity = await self._login.authenticate(_read_caller(context))
-        result = await self._sql.execute(command, requester, self._read_client(context))
-        ticket = get_ticket()
-        async with aclosing(_encode_result(result)) as pieces:
-            async for piece in pieces:
-                if identity.is_revoked():
-                    raise TurnedAwayError(f"{requester.principal} was removed or has a new password. Log in again.")
-                async with ticket.interruptible(), self._stall_timeout("read the next result message"):
-                    await context.write(piece)
-                if is_metered:
-                    self._throttle.charge(requester, QuotaKey.CONSUMER_BYTE_RATE, len(piece))
+        return await self._sql.execute(command, requester, client)
+
+    async def _do_get(self, request: bytes, context: Context, requester: Requester) -> None:
+        key = decode_message(pb.Ticket, request).ticket, requester, (client := self._read_client(context))
+        command, identity = decode_command(key[0]), await self._login.authenticate(_read_caller(context))
+        if key in self._held and self._held[key][1].error is None:
+            result, ticket, expiry = self._held.pop(key)
+            expiry.cancel()
+        else:
+            result, ticket = await self._execute(command, requester, client), get_ticket()
+        with ticket:
+            async with aclosing(_encode_result(result)) as pieces:
+                async for piece in pieces:
+                    if identity.is_revoked():
+                        raise TurnedAwayError(f"{requester.principal} was removed or has a new password. Log in again.")
+                    async with ticket.interruptible(), self._stall_timeout("read the next result message"):
+                        await context.write(piece)
+                    if isinstance(command, QueryCommand):
+                        self._throttle.charge(requester, QuotaKey.CONSUMER_BYTE_RATE, len(piece))
 
     async def _do_put(self, request: AsyncIterator[bytes], context: Context, requester: Requester) -> None:
         """Bind parameter values to a prepared statement, and respond with the updated handle."""

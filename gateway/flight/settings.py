@@ -11,6 +11,9 @@ HANDSHAKE_MS: Final = 10_000
 IDLE_MS: Final = 600_000
 CONNECTION_CALLS_MAX: Final = 100
 """The limit on concurrent calls per connection. Further calls wait in the client."""
+HELD_RESULTS_MAX: Final = 16
+HOLD_S: Final = 2.0
+"""How long a result that GetFlightInfo has started waits for its DoGet. A later one runs the query again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

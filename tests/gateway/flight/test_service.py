@@ -12,6 +12,7 @@ import pyarrow.flight as pf
 import pytest
 from google.protobuf.any_pb2 import Any
 
+from gateway.flight import service
 from gateway.flight.messages import SQL, encode_command
 from gateway.flight.protocol import flight_pb2 as pb
 from gateway.flight.protocol import flight_sql_pb2 as sql
@@ -74,6 +75,29 @@ async def test_stock_clients_query_list_and_prepare(tmp_path: Path) -> None:
 
         await listener.with_cursor(check_cursor)
         assert await asyncio.to_thread(read_by_pyarrow, listener.uri()) == [{"c": 100}]
+
+
+async def test_adbc_runs_a_query_once_and_can_read_its_partition_at_any_time(tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "HOLD_S", 600)
+    monkeypatch.setattr(service, "HELD_RESULTS_MAX", 2)
+    async with flight_listener(tmp_path) as listener:
+        await fill_topic(listener)
+        node, text = listener.node.node, "SELECT count(*) FROM t"
+
+        async def start(text):
+            return (await listener.with_cursor(lambda one: one.adbc_execute_partitions(text)))[0][0]
+
+        async def read(partition):
+            return await listener.with_cursor(lambda one: one.adbc_read_partition(partition) or one.fetchone()[0])
+
+        held, _, released = [await start(one) for one in (text, LONG, text)]
+        await until_true(lambda: len(node.streams.admission.tickets) == 2)
+        await listener.node.append(node.topics.get("t"), 0, [START_MS + 100])
+        assert [await read(one) for one in (released, held, held)] == [101, 100, 101]
+        monkeypatch.setattr(service, "HOLD_S", 0.01)
+        await start(LONG)
+        await until_true(lambda: len(node.streams.admission.tickets) == 1)
+    assert not node.streams.admission.tickets
 
 
 async def test_precise_timestamps_arrive_with_every_digit(tmp_path: Path) -> None:
