@@ -104,7 +104,7 @@ class PortalExecutor:
         elif reports_no_data:
             await self._send(messages.NO_DATA)
 
-    async def execute(self, portal: Portal, rows_max: int | None) -> None:
+    async def execute(self, portal: Portal, rows_max: int | None, *, is_alone: bool = True) -> None:
         statement, command = portal.statement, portal.statement.command
         if command is None and statement.columns is None and any(portal.formats):
             # The client decodes by the description of an earlier statement with this text, as asyncpg does.
@@ -120,6 +120,8 @@ class PortalExecutor:
         elif command is not None and command.change is not None:
             await self._run_change(tag := command.verb, command.change, portal)
         elif command is not None:
+            if command.is_local and is_alone and not self._state.is_in_transaction:
+                await self.warn(SqlState.NO_TRANSACTION, "This SET needs a transaction. Send BEGIN first.")
             tag = await self._run_command(command, portal)
         else:
             await self._send(messages.EMPTY_QUERY_RESPONSE)

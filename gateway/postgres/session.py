@@ -141,13 +141,13 @@ class Session:
 
     async def _query(self, body: bytes) -> None:
         self._statements.remove("")
-        for index, statement in enumerate(await self._parse_text(messages.parse_query(body))):
+        for index, statement in enumerate(statements := await self._parse_text(messages.parse_query(body))):
             if index:
                 await asyncio.sleep(0)  # Commands never wait, and would keep the event loop from other clients.
                 self._restart_timeout()
             await self._portals.add("", portal := Portal(statement))
             await self._executor.describe_portal(portal, reports_no_data=False)
-            await self._executor.execute(portal, None)
+            await self._executor.execute(portal, None, is_alone=len(statements) == 1)
 
     async def _parse(self, body: bytes) -> None:
         parse = messages.parse_parse(body)

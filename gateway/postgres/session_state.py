@@ -24,7 +24,8 @@ STRICT: Final = "timesplit.strict"
 _DEFAULTS: Final = {STRICT: "off", "idle_in_transaction_session_timeout": "0", "lock_timeout": "0", **DEFAULT_SETTINGS}
 _ZONE: Final = _DEFAULTS["TimeZone"]
 _NAMES: Final = {name.lower(): name for name in _DEFAULTS}
-_BOOLEAN: Final = "on|off|true|false|yes|no|1|0"
+_TRUE: Final = ("on", "1", "t", "tr", "tru", "true", "y", "ye", "yes")
+_BOOLEAN: Final = "|".join((*_TRUE, "off?|0|fa?|fals?|false|no?"))
 _DURATION: Final = r"([0-9]{1,10}) ?(ms|s|min|h|d)?"
 _OPTION: Final = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
 _UNITS_S: Final = {"ms": 0.001, "s": 1, "min": 60, "h": 3_600, "d": 86_400}
@@ -92,7 +93,7 @@ class SessionState:
         return self.get_duration_s("statement_timeout")
 
     def is_on(self, name: str) -> bool:
-        return self.settings[name].lower() in {"on", "true", "yes", "1"}
+        return self.settings[name].lower() in _TRUE
 
     def check_time_zone(self) -> None:
         """Raise PostgresError if a strict client expects its days to begin in another time zone."""
@@ -208,7 +209,7 @@ def _check_value(name: str, value: str) -> str:
         return default
     if name in _VARIABLE:
         if len(value) <= VALUE_CHARACTERS_MAX and re.fullmatch(_VARIABLE[name], value, re.IGNORECASE):
-            return value
+            return value if name != STRICT else "on" if value.lower() in _TRUE else "off"
         raise PostgresError(
             SqlState.INVALID_VALUE,
             f"The value {value[:100]!r} is not supported for {name}. Its default is {default!r}.",

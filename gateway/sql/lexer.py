@@ -4,16 +4,21 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-_NAME: Final = r"[^\W\d]"
+_SPACES: Final = r"\s\u200b-\u200f\u2060\ufeff"
+_LETTER: Final = rf"[^\x00-@\[-^`{{-\x7f{_SPACES}]"
+"""An ASCII letter, an underscore, or any character beyond ASCII that is not a space."""
+_NAME: Final = rf"{_LETTER}(?>{_LETTER}++|[0-9$])*+"
+# A string continues after a line break, and then keeps its escapes.
 _QUOTED: Final = rf"""
-    (?<![\w$])[eE]'(?>[^'\\]++|\\.|'')*+'? | '(?>[^']++|'')*+'? | "(?>[^"]++|"")*+"?
-    | (?<![\w$])(?P<tag>\$(?:{_NAME}\w*+)?\$) (?:.*?(?P=tag)|.*+)
+    (?<!{_LETTER}|[0-9$])[eE]'(?>[^'\\]++|\\.|''|'[ \t\f]*+(?>--[^\n\r]*+)?[\n\r](?>\s|--[^\n\r]*+)*+')*+'?
+    | '(?>[^']++|'')*+'? | "(?>[^"]++|"")*+"?
+    | (?<!{_LETTER}|[0-9$])(?P<tag>\$(?![0-9])(?>{_LETTER}|[0-9])*+\$) (?:.*?(?P=tag)|.*+)
 """
 """Strings and quoted names. One without an end reaches to the end of the text, and DuckDB reports it."""
 _COMMENT: Final = r"(?P<line>--[^\n\r]*+) | (?P<block>/\*)"
-_TOKEN: Final = re.compile(rf"{_COMMENT} | {_QUOTED} | {_NAME}[\w$]*+ | [-+]?\d[\w.]*+ | \S", re.VERBOSE | re.DOTALL)
+_TOKEN: Final = re.compile(rf"{_COMMENT} | {_QUOTED} | {_NAME} | [-+]?\d[\w.]*+ | [^{_SPACES}]", re.VERBOSE | re.DOTALL)
 _SEPARATOR: Final = re.compile(rf"{_COMMENT} | {_QUOTED} | ;", re.VERBOSE | re.DOTALL)
-_IDENTIFIER: Final = re.compile(rf'{_NAME}[\w$]*+|"(?>[^"]++|"")++"')
+_IDENTIFIER: Final = re.compile(rf'{_NAME}|"(?>[^"]++|"")++"')
 _COMMENT_MARK: Final = re.compile(r"/\*|\*/")
 
 

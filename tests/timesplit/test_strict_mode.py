@@ -99,7 +99,8 @@ def test_each_warning_says_whether_it_affects_the_result(node):
         for statement, values in (text, None), (f"{text} HAVING count(*) > ?", [100]):
             cursor.execute(statement, values)
             assert json.loads(cursor.fetch_arrow_table().schema.metadata[b"warnings"]) == found
-        [partition], _ = cursor.adbc_execute_partitions(SUM)
+        [partition], schema = cursor.adbc_execute_partitions(SUM)
+        assert (schema.names, len(json.loads(schema.metadata[b"warnings"]))) == (["qty"], 1)
         cursor.adbc_read_partition(partition)
         assert cursor.fetchall() == [(1,)]
     with psycopg.connect(f"postgresql://al@{get_address(node, 'postgres')}") as connection:
@@ -112,6 +113,27 @@ def test_each_warning_says_whether_it_affects_the_result(node):
         assert connection.execute("SHOW timesplit.strict").fetchall() == [("on",)]
         with pytest.raises(psycopg.DataError):
             connection.execute(f"DECLARE rows CURSOR FOR {SUM}")
+
+
+def test_the_switch_behaves_like_a_boolean_setting_of_postgresql(node):
+    uri = f"postgresql://al@{get_address(node, 'postgres')}"
+    with psycopg.connect(uri, options="--Timesplit.Strict=f", autocommit=True) as connection:
+        states = []
+        connection.add_notice_handler(lambda one: states.append(one.sqlstate))
+        for text, shown in {
+            "SET timesplit.strict TO TRUE": "on",
+            "RESET timesplit.strict": "off",
+            "SET \"timesplit.strict\" = 'y'": "on",
+            "DISCARD ALL": "off",
+            "SET LOCAL timesplit.strict = 1; SELECT 1": "off",
+            "SET LOCAL timesplit.strict = on": "off",
+        }.items():
+            assert states == []
+            connection.execute(text)
+            assert connection.execute("SHOW timesplit.strict").fetchall() == [(shown,)], text
+        assert states == ["25P01"]
+        with pytest.raises(psycopg.errors.InvalidParameterValue):
+            connection.execute("SET timesplit.strict = o")
 
 
 async def test_a_time_zone_is_not_ignored(node):

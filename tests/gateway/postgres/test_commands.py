@@ -15,6 +15,8 @@ from gateway.sql.lexer import split_statements
         r"SELECT E'\';', '\'",
         'SELECT 1 AS "a;""b"',
         "SELECT $$;$$, $x$ $$; $x$, $1, a$b$",
+        "SELECT $€$;$€$, 1 AS €$a$, 2 AS की$$",
+        "SELECT E'a' -- '\n'\\';'",
         "SELECT 1 /* ; /* ; */ ; */ + 1",
         "SELECT 1 -- ; '\n + 1",
     ],
@@ -32,6 +34,7 @@ def test_a_quote_or_comment_without_an_end_is_left_for_the_parser_to_report(text
     ("text", "command"),
     [
         ("START TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY", Command(Verb.BEGIN)),
+        ("\ufeffBEGIN", Command(Verb.BEGIN)),
         ("abort work", Command(Verb.ROLLBACK)),
         ('ROLLBACK TO SAVEPOINT "A b"', Command(Verb.ROLLBACK_TO, "A b")),
         ("SET LOCAL TIME ZONE 'UTC'", Command(Verb.SET, "timezone", "UTC", is_local=True)),
