@@ -40,10 +40,10 @@ CONNECT_TIMES: Final[Mapping[str, tuple[int, TimeUnit]]] = {
 }
 """The nanoseconds per written unit, and the precision."""
 INFINITE_TIMES: Final = {
-    **dict.fromkeys(("infinity", "9223372036825200000", "9223372036854775807"), 1),
-    **dict.fromkeys(("-infinity", "-9223372036832400000", "-9223372036854775808"), -1),
+    **dict.fromkeys(("infinity", "9223372036825200", "9223372036825200000", "9223372036854775807"), 1),
+    **dict.fromkeys(("-infinity", "-9223372036832400", "-9223372036832400000", "-9223372036854775808"), -1),
 }
-"""The signs of Debezium's values for PostgreSQL's infinite times: text, pgjdbc's numbers, and the limits of int64."""
+"""The signs of Debezium's infinite times: text, pgjdbc's numbers in two units, and int64's ends."""
 INFINITE_DATES: Final = {"-622191234": 1, "-622191233": 1, "-2147472692": 1} | INFINITE_TIMES
 """The days of `infinity` overflow int32: in a snapshot, where they depend on the time zone, and in the log."""
 

@@ -24,13 +24,17 @@ def guess_unit(number: float) -> TimeUnit | None:
 
 
 def choose_unit(number: Decimal, usual: TimeUnit | None) -> TimeUnit | None:
-    """Return the unit of one number of a field whose others have the `usual` unit, or None if it is ambiguous."""
+    """Return the unit of one number of a field whose others have the `usual` unit, or None if it is ambiguous.
+
+    A recent time in a coarser unit is ambiguous, because it is also a time of 1970 in the usual one.
+    """
     size = abs(number)
     if not size or (usual and (size >= INT64_MAX or _EARLY_SECONDS <= size / usual.per_second <= _LAST_SECONDS)):
         return usual or TimeUnit.ms
     for unit in TimeUnit:
         if _EARLY_SECONDS <= size / unit.per_second < INFERRED_SECONDS_END:
-            return unit if INFERRED_SECONDS_MIN <= number / unit.per_second < _LATE_SECONDS else None
+            is_finer = usual is None or unit.per_second > usual.per_second
+            return unit if is_finer and INFERRED_SECONDS_MIN <= number / unit.per_second < _LATE_SECONDS else None
     return usual
 
 

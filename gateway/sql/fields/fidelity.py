@@ -1,7 +1,7 @@
 """Keeps the values of an undeclared field unchanged (docs/decisions/0113).
 
-The decoder of attributes rounds to the declared type, because someone chose that type. Nobody chose the type of an
-undeclared field, so it is also decoded as *probes*: as text, and in finer units. Python examines only the rows in which
+The decoder of attributes rounds to the declared type, which the user chose. The type of an undeclared field is
+inferred, so the field is also decoded as *probes*: as text, and in finer units. Python examines only the rows in which
 a probe shows something unusual.
 """
 

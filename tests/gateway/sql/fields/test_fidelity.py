@@ -17,7 +17,7 @@ NS = S * 10**9
 # The JSON of a usual and an unusual value, an expression, and its results for both.
 PAIRS = {
     "a_at": (TEXT, S + 1, "epoch_ns({})", NS, NS + 10**9),
-    "b_at": (S * 1000, S + 1, "epoch_ns({})", NS, NS + 10**9),
+    "b_at": (S, (S + 1) * 1000, "epoch_ns({})", NS, NS + 10**9),
     "c_at": (S, NS + 1, "epoch_ns({})", NS, NS + 1),
     "d_at": (f"{S}.5", f"{S}.000001", "epoch_ns({})", NS + 5 * 10**8, NS + 1000),
     "e_at": (TEXT, TEXT.replace("Z", ".000000001Z"), "epoch_ns({})", NS, NS + 1),
@@ -104,12 +104,12 @@ async def test_a_far_time_can_replace_a_field_with_nanoseconds(tmp_path):
 
 async def test_suggested_declarations_read_times_in_the_right_unit(tmp_path, monkeypatch):
     monkeypatch.setattr(resolver, "SLOW_RECORDS_MIN", 1)
-    usual = {"a_at": S * 1000, "b_at": json.loads(TEXT), "c_at": S + 0.000125}
+    usual = {"a_at": S * 1000, "b_at": json.loads(TEXT), "c_at": S + 0.000125, "d_at": S * 1000}
     async with open_topics(tmp_path) as topics:
-        await topics.produce("t", make_values(usual, {"a_at": 946_684_800, "b_at": 20_260_105}))
+        await topics.produce("t", make_values(usual, {"a_at": 946_684_800, "b_at": 20_260_105, "d_at": S}))
         await topics.run_command((await topics.warnings("SELECT c_at FROM t"))[-1].command)
         assert await topics.rows("SELECT epoch(max(c_at)) FROM t") == [(S,)]
-        for name, value in {"a_at": "946684800", "b_at": "20260105"}.items():
+        for name, value in {"a_at": "946684800", "b_at": "20260105", "d_at": str(S)}.items():
             with pytest.raises(InvalidQueryError, match=f"offset 3 .*{value}") as raised:
                 await topics.rows(f"SELECT min({name}) FROM t")
             await topics.run_command(str(raised.value).rpartition(": ")[2])
@@ -151,7 +151,10 @@ async def test_debezium_arrays_and_infinite_times_are_converted(tmp_path, monkey
     day = {"name": "day", "type": {"type": "int", "connect.name": "io.debezium.time.Date"}}
     monkeypatch.setitem(ORDERS, 9, {"type": "record", "name": "R", "fields": [day]})
     days = {-622_191_234: "infinity", -2_147_472_692: "infinity", -2_147_472_691: "-infinity", 1: "1970-01-02"}
+    days |= {2_146_033_979: "infinity", -625_821_272: "-infinity"}
     others = {
+        "first": temporal("Timestamp", -9_223_372_036_832_400),
+        "last": temporal("Timestamp", 9_223_372_036_825_200),
         "fixed": array(decimal("1.25"), decimal("-2.50")),
         "free": array(variable_decimal(f"{ID}.5")),
         "micro": temporal("MicroTimestamp", -9_223_372_036_832_400_000),
@@ -165,7 +168,8 @@ async def test_debezium_arrays_and_infinite_times_are_converted(tmp_path, monkey
         await topics.produce("a", [avro(ORDERS[9], {"day": one}, 9) for one in days])
         for topic in "ta":
             assert await topics.rows(f"SELECT day::DATE::TEXT FROM {topic} ORDER BY _ts") == [*zip(days.values())]
-        assert await topics.rows("SELECT DISTINCT low::TEXT, high::TEXT FROM t") == [("-infinity", "infinity")]
+        text = "SELECT DISTINCT low::TEXT, high::TEXT, first::TEXT, last::TEXT FROM t"
+        assert await topics.rows(text) == [("-infinity", "infinity") * 2]
         text = 'SELECT DISTINCT fixed, "fixed[1]", free, micro::TEXT, zoned > now() FROM t'
         assert await topics.rows(text) == [("[1.25,-2.50,null]", -2.5, f"[{ID}.5,null]", "-infinity", True)]
         assert await topics.warnings(text) == []
