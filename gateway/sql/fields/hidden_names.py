@@ -1,7 +1,8 @@
 """Reports the undeclared fields that an alias, a joined column or an attribute in another case hides.
 
 Most statements with GROUP BY use an alias, and many never read a record. So the names of a topic's newest fields are
-cached, as hashes, because a name may be personal data that is erased.
+cached, as hashes, because a name may be personal data that is erased. A name that would read an attribute in another
+case is also searched for like any field, and later statements search only the records that have arrived since.
 """
 
 from collections.abc import Iterable, Mapping
@@ -13,23 +14,27 @@ from sharding.api.consistency import Finality
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
 from sharding.errors import ShardingError
+from sharding.services.stream_access import open_stream
+from store.decoding.connect_types import ENVELOPE_PAYLOAD
 from store.errors import InvalidQueryError, StoreError
 from store.inspection.topic_warnings import TopicWarning
 from store.limits.lru_cache import BytesCache
 from store.model.events import ALL_TIME, TimeRange
+from store.model.field_paths import FieldPath
 
-from ...history.snapshots import release_snapshots, take_snapshots
 from ..bindings import HiddenName
 from ..execution import StatementExecutor
 from ..syntax_tree import fold_name
 from .decoder import RecordDecoder
 from .messages import describe_other_case, warn_hidden
-from .search import join_path, list_newest_names
+from .search import find_any_path, list_newest_names, list_paths
 
 CACHE_BYTES: Final = 2 << 20
 NAME_BYTES: Final = 200
 AGE_US_MAX: Final = 60_000_000
 GROWTH_MAX: Final = 1.25
+_READ_ERRORS: Final = (ShardingError, StoreError, OSError)
+"""These do not fail a statement, because it may not need the values itself."""
 
 
 class _Sample(NamedTuple):
@@ -42,7 +47,8 @@ class _Sample(NamedTuple):
 class HiddenFields:
     def __init__(self, node: NodeApi) -> None:
         self._node = node
-        self._samples = BytesCache[tuple[UUID, bool], _Sample](CACHE_BYTES)
+        self._samples = BytesCache[UUID, _Sample](CACHE_BYTES)
+        self._searched = BytesCache[tuple[UUID, frozenset[FieldPath]], str](CACHE_BYTES)
 
     async def check(
         self,
@@ -54,50 +60,64 @@ class HiddenFields:
     ) -> list[TopicWarning]:
         """Return a warning for each of these names that its topic has. Raises: InvalidQueryError for another case."""
         warnings: dict[tuple[str, str], TopicWarning] = {}
+        sought: dict[str, dict[FieldPath, HiddenName]] = {}
         for topic, hidden in names:
-            sample = await self._load_sample(
-                topic, snapshots[topic], spans[topic], now_us, executor, is_whole=bool(hidden.attribute)
-            )
+            sample = await self._load_sample(topic, snapshots[topic], spans[topic], now_us, executor)
             schema, name = snapshots[topic].scan_plan.schema, hidden.name
             if not hidden.attribute and hash(fold_name(name)) in sample.folded:
                 warnings[topic, name] = warn_hidden(topic, hidden)
-            elif hash(name) in sample.exact and schema is not None and hidden.attribute in schema.attributes:
-                is_read = (
-                    hidden.attribute not in schema.computed and join_path(schema.field(hidden.attribute).path) == name
-                )
-                if not is_read:
+            elif schema is not None and hidden.attribute in schema.attributes:
+                field = None if hidden.attribute in schema.computed else schema.field(hidden.attribute)
+                prefix = (ENVELOPE_PAYLOAD,) if field and field.path.steps[:1] == (ENVELOPE_PAYLOAD,) else ()
+                paths = list_paths(name, [(), prefix])
+                if field and (field.path in paths or (field.binding and {*field.binding.aliases} & {*paths})):
+                    continue
+                if hash(name) in sample.exact:
                     raise InvalidQueryError(describe_other_case(topic, hidden))
+                sought.setdefault(topic, {}).update(dict.fromkeys(paths, hidden))
+        for topic, paths in sought.items():
+            if paths and (found := await self._search(topic, frozenset(paths), executor)):
+                raise InvalidQueryError(describe_other_case(topic, paths[found]))
         return [*warnings.values()]
 
+    async def _search(self, name: str, paths: frozenset[FieldPath], executor: StatementExecutor) -> FieldPath | None:
+        """Return one of these paths that a topic has. Otherwise, keep the as-of token of the searched records."""
+        stream = await open_stream(self._node, name)
+        after = self._searched.get(key := (stream.topic.topic_id, paths))
+        decoder = RecordDecoder(stream.topic, self._node.streams.writer_schemas)
+        try:
+            snapshot = await stream.take_snapshot(ALL_TIME, finality=Finality.NO_ATTRIBUTES, after=after)
+        except _READ_ERRORS:
+            return None
+
+        def search(_: object) -> FieldPath | None:
+            with suppress(*_READ_ERRORS):
+                if found := find_any_path(decoder, snapshot.scan_plan, paths):
+                    return found
+                self._searched.remove_if(lambda other: other == key)
+                self._searched.put(key, token, len(token) + NAME_BYTES * (len(paths) + 4))
+            return None
+
+        try:
+            return None if (token := snapshot.meta().as_of) == after else await executor.run(search)
+        finally:
+            snapshot.release()
+
     async def _load_sample(
-        self,
-        name: str,
-        snapshot: StreamSnapshot,
-        span: TimeRange,
-        now_us: int,
-        executor: StatementExecutor,
-        *,
-        is_whole: bool,
+        self, name: str, snapshot: StreamSnapshot, span: TimeRange, now_us: int, executor: StatementExecutor
     ) -> _Sample:
-        """`is_whole` adds the topic's newest records to those of the time range."""
         topic = self._node.topics.get(name)
-        key, count = (topic.topic_id, is_whole), sum(one.count for one in snapshot.scan_plan.sources_in(span))
+        key, count = topic.topic_id, sum(one.count for one in snapshot.scan_plan.sources_in(span))
         sample = self._samples.get(key)
         if sample and count <= sample.event_count * GROWTH_MAX and abs(now_us - sample.taken_us) <= AGE_US_MAX:
             return sample
         decoder, names = RecordDecoder(topic, self._node.streams.writer_schemas), set[str]()
-        wider = {name: ALL_TIME} if is_whole and span != ALL_TIME else {}
-        whole = await take_snapshots(self._node, wider, Finality.NO_ATTRIBUTES)
 
         def add_names(_: object) -> None:
-            for one, part in [(snapshot, span), *((each, ALL_TIME) for each in whole.values())]:
-                with suppress(ShardingError, StoreError, OSError):  # The statement itself may not need the values.
-                    names.update(list_newest_names(decoder, one.scan_plan, part))
+            with suppress(*_READ_ERRORS):
+                names.update(list_newest_names(decoder, snapshot.scan_plan, span))
 
-        try:
-            await executor.run(add_names)
-        finally:
-            release_snapshots(whole.values())
+        await executor.run(add_names)
         sample = _Sample(frozenset(map(hash, names)), frozenset(map(hash, map(fold_name, names))), count, now_us)
         self._samples.remove_if(lambda other: other == key)
         self._samples.put(key, sample, NAME_BYTES * (len(names) + 4))

@@ -34,7 +34,7 @@ from store.inspection.field_inference import (
 from store.inspection.located_records import SampledRecord
 from store.inspection.samples import Sample
 from store.model.declarations import implied_path
-from store.model.events import TimeRange
+from store.model.events import ALL_TIME, TimeRange
 from store.model.field_paths import PATH_STEPS_MAX, FieldPath, Step
 from store.model.fields import AttributeType, Field
 from store.model.queries import EventsQuery, Order
@@ -313,11 +313,25 @@ class FieldSearch:
                     self.spellings.setdefault(name, {})[other] = fault
 
     def _list_paths(self, name: str) -> list[FieldPath]:
-        """Return the paths that a name may stand for. In Kafka Connect's JSON, `payload.` can be left out."""
-        spelled = FieldPath((0,)) if name == "[0]" else implied_path(name)
-        steps = spelled.steps if spelled is not None else tuple(name.split("."))
-        paths = (FieldPath((*prefix, *one)) for prefix in self._prefixes for one in (steps, (name,)))
-        return [one for one in dict.fromkeys(paths) if len(one.steps) <= PATH_STEPS_MAX and is_declarable(one)]
+        return list_paths(name, self._prefixes)
+
+
+def list_paths(name: str, prefixes: Iterable[tuple[Step, ...]]) -> list[FieldPath]:
+    """Return the paths that a name may stand for. In Kafka Connect's JSON, `payload.` can be left out."""
+    spelled = FieldPath((0,)) if name == "[0]" else implied_path(name)
+    steps = spelled.steps if spelled is not None else tuple(name.split("."))
+    paths = (FieldPath((*prefix, *one)) for prefix in prefixes for one in (steps, (name,)))
+    return [one for one in dict.fromkeys(paths) if len(one.steps) <= PATH_STEPS_MAX and is_declarable(one)]
+
+
+def find_any_path(decoder: RecordDecoder, scan: ScanPlan, paths: Iterable[FieldPath]) -> FieldPath | None:
+    """Return one of these paths at which the newest records have a value."""
+    fields = {one.text: Field(AttributeType.JSON, one) for one in paths}
+    for batch in _read(scan, ALL_TIME, SEARCHED):
+        for key, column in decoder.decode(batch, fields).columns.items():
+            if column.is_null is None or not column.is_null.all():
+                return fields[key].path
+    return None
 
 
 def list_newest_names(decoder: RecordDecoder, scan: ScanPlan, span: TimeRange) -> set[str]:

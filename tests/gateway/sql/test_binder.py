@@ -6,6 +6,7 @@ from store.errors import InvalidQueryError
 from store.model.schema import Schema
 from tests.gateway.sql.fields.test_resolver import limit_searches, open_topics
 from tests.gateway.sql.postgres.test_dialect import ALICE, read_column
+from tests.support.connect_records import envelope
 
 NAMES = ("user", "current_user", "localtime")
 FINDS_ANN = (
@@ -88,6 +89,7 @@ async def test_an_alias_or_a_joined_attribute_that_hides_a_field_keeps_its_meani
 async def test_a_name_never_reads_the_field_in_another_case_if_the_topic_has_both(tmp_path, monkeypatch):
     values = [{"p": 1, "a": {"b": 1}} if at == 22 else {"P": 2, "a": {"B": 2}, "Q": 3} for at in range(40)]
     early = "WHERE _offset < 5 AND _ts < '2023-11-14 22:13:20.050'"
+    limit_searches(monkeypatch)
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", values)
         await topics.produce("declared", values, schema=Schema.of({"P": "long", "Q": "long"}))
@@ -96,7 +98,13 @@ async def test_a_name_never_reads_the_field_in_another_case_if_the_topic_has_bot
             await topics.rows(f"SELECT max(p) FROM declared {early}")
         await topics.run_command(str(raised.value).rpartition(": ")[2].replace("NAME=TYPE", "small=long"))
         assert await topics.rows("SELECT max(small) FROM declared") == [(1,)]
-        limit_searches(monkeypatch)
+        await topics.produce("declared", [{"q": 4}, {"Q": 3}])
+        with pytest.raises(InvalidQueryError, match="attribute Q"):
+            await topics.rows("SELECT max(q) FROM declared")
+        await topics.produce(
+            "wrapped", [envelope(p=({"type": "int64"}, 1))], schema=Schema.of({"P": "long from payload.p"})
+        )
+        assert await topics.rows("SELECT max(p) FROM wrapped") == [(1,)]
         text = "SELECT max(p), max(a.b), max(q) FROM t"
         assert await topics.rows(text) == [(1, 1, 3)]
         assert await topics.rows(f"{text} WHERE _ts < '2023-11-14 22:13:20.010'") == [(None, None, 3)]
