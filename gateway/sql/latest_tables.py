@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from operator import gt
 from typing import Final
 
 from sharding.api.materialized import QueryKind
@@ -101,10 +102,19 @@ async def _find_spellings(
 async def _find_intact_ms(node: NodeApi, name: str, snapshot: StreamSnapshot, now_ms: int) -> int:
     """Return the time from which retention has left a topic's events. Those that a client deleted do not count."""
     topic, deleted = node.topics.get(name), snapshot.deleted_ends
-    if not is_compacted(topic.configs) and node.streams.get(name).describe_sealed_splits():
-        expired = zip(node.materialized.get_expired_offsets(topic.topic_id.bytes), deleted, strict=False)
-        has_expired = any(end > own for end, own in expired)
-        return node.materialized.get_expired_ms(topic.topic_id.bytes) + 1 if has_expired else TIMESTAMP_MS_MIN
+    if not is_compacted(topic.configs) and (oldest := node.materialized.find_oldest_split(topic.topic_id.bytes)):
+        if any(map(gt, oldest.boundary.cut, deleted)):
+            return oldest.boundary.watermark_ms + 1
+        # Records that expired before the first seal leave offsets that no tick has counted, all before the first event.
+        # Transactions leave such offsets too, but also after it.
+        for at, (part, own) in enumerate(zip(oldest.parts, deleted, strict=False)):
+            count = oldest.totals.fresh[at] + oldest.totals.late[at] + part.carried_count
+            first = min([part.carried_first, *(start for start, _ in part.intervals[:1])])
+            if own < oldest.last_tick.cut[at] - count <= first:
+                [bounds] = await node.partition_reads.list_offset_ranges([(topic, at)])
+                if bounds is None or bounds[0] > own:
+                    return oldest.last_tick.watermark_ms + 1
+        return TIMESTAMP_MS_MIN
     intact_ms, reads = TIMESTAMP_MS_MIN, node.partition_reads
     for index, bounds in enumerate(await reads.list_offset_ranges([(topic, one) for one in range(len(deleted))])):
         if bounds is not None and bounds[0] > deleted[index]:

@@ -9,6 +9,7 @@ from typing import Final, Protocol
 import msgspec
 
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+from store.runs.manifest import SplitManifest
 
 MATERIALIZED_MIN_FORMAT: Final = 8
 
@@ -179,6 +180,8 @@ class MaterializedApi(Protocol):
     def get_expired_ms(self, source_id: bytes) -> int:
         """Return the event time up to which retention has removed a topic's history. Raises: UnknownTopicIdError."""
         ...
+
+    def find_oldest_split(self, source_id: bytes) -> SplitManifest | None: ...
 
     def get_expired_offsets(self, source_id: bytes) -> Sequence[int]:
         """Return the offsets below which those expired events were."""

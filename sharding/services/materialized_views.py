@@ -7,6 +7,7 @@ from typing import Final
 from uuid import UUID
 
 from store.records.batches import time_bounds, validate_batch
+from store.runs.manifest import SplitManifest
 
 from ..api.materialized import ViewDefinition, ViewPosition, ViewStatus
 from ..cluster.catalog_commands import ReplaceViewDefinition
@@ -99,9 +100,11 @@ class MaterializedViewStore:
     def get_expired_ms(self, source_id: bytes) -> int:
         return self._time.topics.get_history(self._time.topics.get(source_id)).expired_ms
 
+    def find_oldest_split(self, source_id: bytes) -> SplitManifest | None:
+        return next(iter(self._time.topics.get_history(self._time.topics.get(source_id)).published), None)
+
     def get_expired_offsets(self, source_id: bytes) -> Sequence[int]:
-        published = self._time.topics.get_history(self._time.topics.get(source_id)).published
-        return published[0].boundary.cut if published else ()
+        return () if (oldest := self.find_oldest_split(source_id)) is None else oldest.boundary.cut
 
 
 class ShardStepWriter:

@@ -9,6 +9,7 @@ import pytest
 from sharding.access.interfaces import Operation, Principal, Requester
 from sharding.api.topics import NewTopic
 from sharding.errors import TopicForbiddenError
+from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.shards.commands.splits import RaiseLogStart
 from store.decoding.schema_cache import SchemaKind, SchemaText
 from store.errors import InvalidQueryError, QueryTooLargeError
@@ -19,6 +20,7 @@ from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
 from tests.support.services import pause_service
 from tests.support.time_node import time_node
+from tests.support.transactions import TransactionalProducer
 
 from .test_service import REQUESTER, START_MS, run_query, run_sql_service
 
@@ -203,3 +205,26 @@ async def test_expired_records_are_reported_unless_the_statement_needs_only_late
             assert await read(sql, f"SELECT _key FROM {recent}") == [(b"5000",)]
             await node.node.partitions.get(topic, 0).raise_log_start(2)
             assert await list_warnings(sql, f"{topic.name}.__latest") == []
+
+
+async def test_expiry_before_the_first_seal_is_reported_but_an_aborted_transaction_is_not(tmp_path):
+    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
+        await (producer := TransactionalProducer(node.node, "p")).init()
+        for name in ("expired", "aborted"):
+            topic = await node.node.topic_admin.create_topic(NewTopic(name=name, partitions=1))
+            if name == "expired":
+                await produce(node, name, 0, [(0, b"old", 1), (1, b"new", 1)])
+            for is_commit in (False, True) if name == "aborted" else ():
+                await producer.write(topic, 0, [Record(0, START_MS, b"new", b"{}")], node.clock.now_ms())
+                await producer.end(is_commit=is_commit)
+            opened = node.node.streams.get(name)
+            shard, _ = opened._topics.shard_and_chain(opened._local.topic, 0)
+            await shard.submit(RaiseLogStart(topic.topic_id.bytes, 0, 1))
+            await alter_topic(node.node, name, TopicChanges(schema={"n": "long"}))
+            await node.seal(node.node.topics.get(name))
+            assert await read(sql, f"SELECT _key FROM {name}.__latest") == [(b"new",)]
+        assert await list_warnings(sql, "aborted.__latest") == []
+        [warning] = await list_warnings(sql, "expired.__latest")
+        assert (
+            await list_warnings(sql, "expired.__latest WHERE " + re.search(r"_ts >= [^.]*", warning.message)[0]) == []
+        )
