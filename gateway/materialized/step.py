@@ -30,7 +30,7 @@ from sharding.streams.as_of_tokens import AsOfToken
 from sharding.topics.configs import get_int_config
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.inspection.fault_reports import find_fault_key
-from store.inspection.range_warnings import NOT_COUNTED
+from store.inspection.range_warnings import NOT_COUNTED, PARTLY_COUNTED
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
@@ -318,6 +318,7 @@ class Step:
             raise StaleSnapshotError("The source's watermark has not reached the time of the step.")
         times, position = (max(span.first_ms, first_event_ms), span.end_ms), self.position
         warnings = [one for one in result.meta.warnings if one.affects_result and one.problem not in _UPSTREAM_STATES]
+        warnings = [one for one in warnings if one.cause != PARTLY_COUNTED]
         if span.end_ms > position.complete_before_ms:
             self._check_counted(warnings, TimeRange(first_ms=times[0], end_ms=times[1]))
         if len(table := pa.Table.from_batches(batches, result.schema)):

@@ -15,10 +15,11 @@ from raft.tasks import TaskSet, start_task
 from store.decoding.decode_failures import FAILURES_MAX
 from store.errors import StoreError
 from store.inspection.attribute_warnings import NOTHING_INSPECTED, Inspection
+from store.inspection.fault_reports import find_fault_key
 from store.inspection.located_records import SampledRecord
 from store.inspection.range_warnings import MistypedValues, merge_warnings, warn_uncounted
 from store.inspection.topic_warnings import TopicWarning, select_warnings
-from store.inspection.value_counts import ValueCounts, list_sources, map_fault_keys
+from store.inspection.value_counts import ValueCounts, list_sources
 from store.model.events import TIMESTAMP_MS_MAX
 from store.runs.manifest import FAULT_COUNTS_FROM, MISTYPED_COUNTS_FROM
 
@@ -207,7 +208,7 @@ class RemoteStatus:
             self._logger.warning("Cannot count the mistyped values of topic %r: %s", name, error)
             return [*await sample(), *warn_uncounted(name, local.topic.schema, columns)]
         if not self._coordinator.node.may_use(FAULT_COUNTS_FROM):
-            uncounted = map_fault_keys(schema, names).keys() - names
+            uncounted = [key for one in sampled if (key := find_fault_key(one)) and key not in schema.attributes]
             found += [MistypedValues(key, 0, is_complete=False, example=None) for key in uncounted]
         return merge_warnings(sampled, found, topic=name, schema=schema, columns=columns, total=total)
 

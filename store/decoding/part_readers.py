@@ -14,7 +14,9 @@ from ..model.dictionaries import unify_dictionaries
 from ..model.field_paths import RecordPart
 from ..model.fields import AttributeType, Field
 from .compiled_plans import BinaryRows, try_compile
+from .connect_types import ENVELOPE_PAYLOAD
 from .content_columns import ContentReader, to_json_text
+from .faults import DROP_CODES, Fault, toggle_envelope
 from .json_document import try_parse_document
 from .json_fields import FieldColumns, JsonFieldReader
 from .lenient_json import REGISTRY_PREFIX_BYTES, is_json_payload, is_too_deep, strip_prefix
@@ -49,6 +51,7 @@ class _Decoding(NamedTuple):
     plan: Plan
     reader: ValueReader
     compiled: object | None
+    is_unwrapped: bool
 
 
 class _Group(NamedTuple):
@@ -77,7 +80,7 @@ class DocumentReader:
     The writers of the Avro and Protobuf documents are added to `writers`.
     """
 
-    __slots__ = ("_contents", "_decodings", "_fields", "_json", "_part", "_registered", "_writers")
+    __slots__ = ("_contents", "_decodings", "_fields", "_json", "_part", "_registered", "_unwrapped", "_writers")
 
     def __init__(
         self, fields: Sequence[Field], registered: SchemaCache, writers: dict[Writer, None] | None = None
@@ -89,6 +92,11 @@ class DocumentReader:
         self._json = JsonFieldReader(fields)
         self._contents: ContentReader | None = None
         self._decodings: dict[tuple[ValueReader, str, bool], _Decoding] = {}
+        self._unwrapped = {
+            at: Field(AttributeType.JSON, path)
+            for at, one in enumerate(fields)
+            if one.path.steps[:1] == (ENVELOPE_PAYLOAD,) and (path := toggle_envelope(one.path))
+        }
 
     def read(self, records: RecordParts, missing: set[SchemaId], *, is_brief: bool) -> FieldColumns:
         data = records.read_values() if self._part is RecordPart.VALUE else records.read_keys()
@@ -122,7 +130,7 @@ class DocumentReader:
             raise LongCheckError(TOO_SLOW)
         documents: dict[int, object] = {}
         resolved: list[tuple[Plan, list[int]]] = []
-        for frame, root, (plan, reader, _), rows in groups:
+        for frame, root, (plan, reader, *_), rows in groups:
             declined = rows[binary.choices[rows] < 0]
             own = _read_documents(frame, reader, data, declined) if len(declined) else {}
             if len(own) < len(declined):
@@ -138,7 +146,22 @@ class DocumentReader:
             layers.append((rows, _take_rows(compiled, rows) if compiled.not_json_count else compiled))
         if documents:
             layers.append(self._convert_documents(documents, resolved))
-        return self._combine(data, layers, damaged) if layers or damaged else None
+        found = self._combine(data, layers, damaged) if layers or damaged else None
+        return self._mark_unwrapped(found, data, groups, is_brief=is_brief) if found and self._unwrapped else found
+
+    def _mark_unwrapped(
+        self, found: FieldColumns, data: Spans, groups: Sequence[_Group], *, is_brief: bool
+    ) -> FieldColumns:
+        """Mark the fields that records have without `payload`, as after a connector changes from JSON to Avro."""
+        drops = {**found.drops}
+        for frame, _, _, rows in (one for one in groups if one.decoding.is_unwrapped):
+            reader = DocumentReader([*self._unwrapped.values()], self._registered)
+            probes = reader._read_frames(data, {frame: rows}, set(), is_brief=is_brief)
+            for at, probe in zip(self._unwrapped, probes.columns if probes else (), strict=False):
+                if (is_null := found.columns[at].is_null) is not None:
+                    moved = rows[(is_null if probe.is_null is None else is_null & ~probe.is_null)[rows]]
+                    drops.setdefault(at, np.zeros(len(probe), np.uint8))[moved] = DROP_CODES[Fault.ENVELOPE]
+        return found._replace(drops=drops)
 
     def _try_plan(
         self, frame: Frame, base: ValueReader, root: str, missing: set[SchemaId], *, is_brief: bool
@@ -147,13 +170,17 @@ class DocumentReader:
             return found
         if is_brief:
             raise LongCheckError(TOO_SLOW)
-        plan = make_plan(self._fields, base.outline.roots.get(root, _NO_ROOT))
+        plan = make_plan(self._fields, outline := base.outline.roots.get(root, _NO_ROOT))
         if (reader := _try_reader(frame, self._registered, plan.targets, missing, is_brief=False)) is None:
             return None
         if len(self._decodings) >= _DECODINGS_MAX:
             self._decodings.clear()
         compiled = try_compile(reader, root, self._fields, has_prefix=frame.header_rest is None)
-        return self._decodings.setdefault(key, _Decoding(plan, reader, compiled))
+        names = outline.get_members()
+        is_unwrapped = ENVELOPE_PAYLOAD not in names and any(
+            one.path.steps[0] in names for one in self._unwrapped.values()
+        )
+        return self._decodings.setdefault(key, _Decoding(plan, reader, compiled, is_unwrapped))
 
     def _get_contents(self) -> ContentReader:
         if self._contents is None:

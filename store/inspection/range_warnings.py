@@ -13,7 +13,9 @@ from .topic_warnings import TopicWarning, format_percent
 from .value_counts import list_affected, list_sources
 
 NOT_COUNTED: Final = "their types were not counted when they were stored"
-"""The only cause of unchecked records that a shorter time range can remove."""
+"""The cause of unchecked records for which a materialized view takes shorter steps."""
+PARTLY_COUNTED: Final = "data format 8 counted only some of their faults"
+"""A materialized view ignores this cause, because it would mark the valid rows from before an upgrade for good."""
 
 
 class Example(NamedTuple):
@@ -59,8 +61,7 @@ def merge_warnings(
 ) -> list[TopicWarning]:
     """Return a query's warnings, given those of the sample and what the parts of its `total` events have.
 
-    Like a sparse attribute, one that may well have no mistyped value concerns only queries that name it. For the
-    other faults, the sample stands in for an incomplete count, so that the valid runs of data format 8 give no warning.
+    Like a sparse attribute, one that may well have no mistyped value concerns only queries that name it.
     """
     by_key: dict[str, list[MistypedValues]] = {}
     for one in found:
@@ -71,12 +72,14 @@ def merge_warnings(
     for key, parts in by_key.items():
         if any(one.found_count for one in parts):
             counted.append(_make_warning(topic, schema, parts, total, samples.get(key)))
-        elif key in schema.attributes:
-            unchecked.append(key)
-        elif key in samples:
+        elif key in samples and key not in schema.attributes:
             counted.append(samples[key])
+        else:
+            unchecked.append(key)
     if unchecked and columns is not None:
-        counted.append(_make_unchecked_warning(topic, schema, unchecked))
+        names = [key for key in unchecked if key in schema.attributes]
+        cause = NOT_COUNTED if names else PARTLY_COUNTED
+        counted.append(_make_unchecked_warning(topic, schema, names or sorted(list_sources(schema, columns)), cause))
     others = [one for one in sampled if find_fault_key(one) is None]
     return sorted([*counted, *others], key=lambda one: one.attribute is not None)
 
@@ -124,7 +127,7 @@ def warn_uncounted(topic: str, schema: Schema | None, columns: Collection[str] |
     return [_make_unchecked_warning(topic, schema, names, "reading them failed, as the node's log explains")]
 
 
-def _make_unchecked_warning(topic: str, schema: Schema, names: Sequence[str], cause: str = NOT_COUNTED) -> TopicWarning:
+def _make_unchecked_warning(topic: str, schema: Schema, names: Sequence[str], cause: str) -> TopicWarning:
     return TopicWarning(
         topic=topic,
         problem="unchecked",
@@ -134,7 +137,7 @@ def _make_unchecked_warning(topic: str, schema: Schema, names: Sequence[str], ca
         partition=-1,
         offset=-1,
         cause=cause,
-        message=f"Some records in the queried range of topic {topic} have not been checked for values of the wrong type"
+        message=f"Some records in the queried range of topic {topic} have not been checked for unusable values"
         f" in {', '.join(map(repr, names))}, because {cause}. Such values would be null. A later query gets further,"
         " but checks records in the object store only if it has a shorter time range.",
     )

@@ -159,13 +159,11 @@ class MistypedCounter:
             if name in changed
             or (file.mistyped is None and (stored is None or key != name) and self._may_have(file, key))
         )
-        # The counts that data format 8 lacks are not worth a download.
-        may_scan = may_read and (file.is_local or any(self._columns[key] == key for key in unknown))
         if unknown:
             key = file.description.sha256, self._define(unknown)
             if (known := cast("dict[str, MistypedCount] | None", self._cache.get(key))) is not None:
                 totals |= known
-            elif (known := self._scan_run(run, unknown, filters, may_read=may_scan)) is not None:
+            elif (known := self._scan_run(run, unknown, filters, may_read=may_read)) is not None:
                 self._store(key, known, len(unknown) * COLUMN_BYTES + len(known) * ENTRY_BYTES)
         cut: list[str] = []
         for name, total in totals.items():

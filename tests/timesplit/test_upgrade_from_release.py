@@ -159,6 +159,7 @@ def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
             use_remote_stream(first, second, name)
             use_spread_stream(first, second, f"{name}-spread")
             use_fields(old, new, f"{name}-fields")
+            use_warnings(old, new, f"{name}-warnings")
             use_coordinators(first, second, name)
             # The edge runs the release that the node with the topic does not.
             edge = NodeProcess(tmp_path / f"edge-{name}")
@@ -181,9 +182,10 @@ def fetch(node, method, path, body=None, **query):
     return response.json()
 
 
-def create_stream(node, name, replicas):
+def create_stream(node, name, replicas, **attributes):
     admin = AdminClient({"bootstrap.servers": node.kafka, "log_level": 0})
-    topic = NewTopic(name, len(replicas), replica_assignment=replicas, config={"schema": json.dumps({"n": "long"})})
+    config = {"schema": json.dumps({"n": "long", **attributes})}
+    topic = NewTopic(name, len(replicas), replica_assignment=replicas, config=config)
     admin.create_topics([topic])[name].result(60)
 
 
@@ -262,6 +264,25 @@ def use_fields(old, node, prefix):
             text = f'SELECT count(*) AS count, sum(geo.price) AS total FROM "{table}"'
             for one in (node, old):
                 assert fetch(one, "GET", "sql", q=text)["rows"] == [{"count": count, "total": total}], table
+
+
+def use_warnings(old, new, prefix):
+    """Read the warnings about sealed and live records of either node and of both, through each release."""
+    values = [{"n": 1, "rare": 1}, {"n": 2.5}, "unreadable", *[{"n": 0}] * 5]
+    for number, replicas in enumerate(([[1], [1]], [[2], [2]], [[1], [2]])):
+        create_stream(new, topic := f"{prefix}-{number}", replicas, rare="long")
+        for partition in range(2):
+            records = [{"partition": partition, "timestamp": START_MS + partition, "value": one} for one in values]
+            fetch(new, "POST", f"topics/{topic}/records", {"records": records})
+            if not partition:
+                fetch(new, "POST", f"topics/{topic}/splits/seal")
+        text = f'SELECT sum(n) AS n, sum(rare) AS rare FROM "{topic}"'
+        for node, flags in ((old, [None] * 3), (new, [True, False, True])):
+            warnings = fetch(node, "GET", "sql", q=text)["meta"]["warnings"]
+            found = sorted((one["problem"], one.get("affects_result")) for one in warnings)
+            assert found == [*zip(("mistyped", "sparse", "unreadable"), flags, strict=True)], topic
+            assert [one["count"] for one in warnings if one["problem"] != "sparse"] == [2, 2], topic
+        assert "UNRELIABLE_RESULT" in call(new, "GET", "sql", q=text, strict="true").text
 
 
 def use_coordinators(first, second, name):

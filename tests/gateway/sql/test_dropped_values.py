@@ -11,9 +11,13 @@ from sharding.api.topics import NewTopic
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.streams import warning_monitor
 from sharding.streams.runs import merger, seal_runner
+from store.decoding.schema_cache import SchemaCache
 from store.model.events import Record
+from store.model.schema import Schema
 from store.query import mistyped_counter
+from tests.gateway.sql.fields.test_resolver import ORDERS, Registry, open_topics
 from tests.support.partitions import append_with_retry
+from tests.support.registry_fixtures import avro
 from tests.support.view_node import START_MS, SUMS, view_node
 
 pytestmark = pytest.mark.virtual_time
@@ -116,12 +120,40 @@ async def test_runs_of_format_8_are_counted_and_an_erasure_stores_the_counts(tmp
             assert list_counts() == []
             with monkeypatch.context() as patch:
                 patch.setattr(mistyped_counter, "RECORDS_MAX", 0)
-                await check(one, case, case, (0, 0, 0))
+                text = f"SELECT _ts, {CASES[case][0]} AS x FROM {case}"
+                assert await one.list_problems(text) == [("unchecked", 0)]
+                if case == "parent":
+                    await one.define(text)
+                    await one.catch_up()
+                    assert await one.list_problems() == []
+                    await one.execute("DROP MATERIALIZED VIEW v")
             await check(one, case, case)
             for key, count in ((b"1", 2), (b"2", 1)):
                 await one.node.erasures.erase(case, key)
                 await one.time.until(lambda count=count: list_counts() == [count])
                 await check(one, case, case, (count, count, 0))
+
+
+async def test_a_lost_envelope_and_a_changed_parent_are_reported_in_avro(tmp_path, monkeypatch):
+    inner = {"type": "record", "name": "A", "fields": [{"name": "n", "type": ["null", "long"]}]}
+    monkeypatch.setitem(ORDERS, 7, inner)
+    for number, kind in ((8, inner), (9, {"type": "array", "items": inner})):
+        monkeypatch.setitem(ORDERS, number, {"type": "record", "name": "R", "fields": [{"name": "a", "type": kind}]})
+    schemas = {"registry": Registry(), "registered": SchemaCache(tmp_path / "s")}
+    async with open_topics(tmp_path, schemas=schemas) as topics:
+        values = [*(avro(inner, {"n": n}, 7) for n in (1, None, 1)), *[WRAPPED] * 3]
+        await topics.produce("t", values, schema=Schema.of({"payload.n": "long from payload.n"}))
+        [warning] = await topics.warnings("SELECT sum(payload.n) FROM t")
+        assert (warning.problem, warning.count) == ("missing", 2)
+        await topics.run_command(warning.command)
+        text = "SELECT sum(coalesce(n, payload.n)) FROM t"
+        assert await topics.rows(text) == [(5,)]
+        assert not any(one.affects_result for one in await topics.warnings(text))
+        values = [avro(ORDERS[9], {"a": [{"n": 1}]}, 9), *[avro(ORDERS[8], {"a": {"n": 1}}, 8)] * 3]
+        for name, schema in (("plain", None), ("declared", Schema.of({"a.n": "long from a.n"}))):
+            await topics.produce(name, values, schema=schema)
+            [warning] = await topics.warnings(f"SELECT sum(a.n) FROM {name}")
+            assert (warning.affects_result, "schema 9" in warning.message) == (True, True)
 
 
 async def test_valid_data_and_tombstones_give_no_warning(tmp_path):
