@@ -220,7 +220,7 @@ def _to_error_response(error: Exception) -> SqlFailure:
     message = str(error)
     if isinstance(error, RowTooLargeError):
         return SqlFailure(SqlFault.SIZE, message)
-    if isinstance(error, MemoryError):
+    if isinstance(error, MemoryError) or (message.startswith("Serialization Error") and "allocation failed" in message):
         return SqlFailure(SqlFault.MEMORY, message)
     return SqlFailure(FAULTS.get(message.partition(":")[0], SqlFault.STATEMENT), message)
 
