@@ -213,7 +213,8 @@ def fit_field(path: FieldPath, values: Sequence[object]) -> Field:
 def fit_numbers(path: FieldPath, values: Sequence[object]) -> Field | None:
     """Return the field that reads the numbers among the values, in quotes or not, or None if there is no such field."""
     numbers, has_quoted = _list_numbers(values), any(parse_number(one) is not None for one in values)
-    is_long = all(infer_field(path, one).kind is AttributeType.LONG for one in numbers)
+    examples = [min(numbers), max(numbers)] if {*map(type, numbers)} == {int} else numbers
+    is_long = all(infer_field(path, one).kind is AttributeType.LONG for one in examples)
     # A double would round the digits of a long quoted integer.
     if not numbers or (not is_long and has_quoted and all(isinstance(one, int) for one in numbers)):
         return None
