@@ -6,12 +6,15 @@ version and reports no internal error.
 
 import socket
 import struct
+import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from random import Random
 from typing import NamedTuple
 
+from gateway.kafka.authentication import LOGIN_MS_MAX
 from gateway.kafka.dispatch import API_TABLE
 from gateway.wire.apis import SUPPORTED_APIS
 from gateway.wire.error_codes import ErrorCode
@@ -212,16 +215,20 @@ class FuzzConnection:
 
     def __init__(self, address: str, tally: Tally) -> None:
         host, port = address.rsplit(":", 1)
+        self._opened_s = time.monotonic()
         self.socket = socket.create_connection((host, int(port)), timeout=RESPONSE_DEADLINE_S)
         self._tally = tally
 
     def log_in(self, password: str) -> bool:
-        """Authenticate with SASL PLAIN and return whether that succeeded."""
+        """Authenticate with SASL PLAIN. Return False if this thread, one of hundreds, has missed the login deadline."""
         message = f"\0{USER}\0{password}".encode()
         self.socket.sendall(HANDSHAKE + request_frame("sasl_authenticate", 1, 2, SaslAuthenticateRequest(message)))
-        responses = self._responses()
-        _, response = next(responses), next(responses)
-        return response[4:6] == b"\0\0"
+        sent_ms = (time.monotonic() - self._opened_s) * 1000
+        if sent_ms > LOGIN_MS_MAX * 0.8:
+            return False
+        codes = [one[4:6] for one in islice(self._responses(), 2)]
+        assert codes == [b"\0\0"] * 2, f"a correct login that was sent after {sent_ms:.0f} ms got the codes {codes}"
+        return True
 
     def exchange(self, sent: Sequence[FuzzedFrame]) -> bool:
         """Send the frames and check the responses. Return False if the connection is closed or no longer usable."""
@@ -316,8 +323,7 @@ def send(
 def _try_log_in(connection: FuzzConnection, rng: Random, requests: HostileRequests) -> bool:
     """Usually log in and return True. Otherwise send a request before logging in, which the node must reject."""
     if rng.random() < 0.7:
-        assert connection.log_in(PASSWORD), "the correct password was rejected"
-        return True
+        return connection.log_in(PASSWORD)
     connection.exchange([requests.draw()._replace(is_well_formed=False)])
     return False
 
