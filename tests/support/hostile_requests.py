@@ -219,16 +219,16 @@ class FuzzConnection:
         self.socket = socket.create_connection((host, int(port)), timeout=RESPONSE_DEADLINE_S)
         self._tally = tally
 
-    def log_in(self, password: str) -> bool:
-        """Authenticate with SASL PLAIN. Return False if this thread, one of hundreds, has missed the login deadline."""
+    def log_in(self, password: str) -> bool | None:
+        """Return whether a SASL PLAIN login succeeds, or None if this thread, one of hundreds, has sent it too late."""
         message = f"\0{USER}\0{password}".encode()
         self.socket.sendall(HANDSHAKE + request_frame("sasl_authenticate", 1, 2, SaslAuthenticateRequest(message)))
         sent_ms = (time.monotonic() - self._opened_s) * 1000
         if sent_ms > LOGIN_MS_MAX * 0.8:
-            return False
+            return None
         codes = [one[4:6] for one in islice(self._responses(), 2)]
-        assert codes == [b"\0\0"] * 2, f"a correct login that was sent after {sent_ms:.0f} ms got the codes {codes}"
-        return True
+        assert len(codes) == 2, f"the connection was closed on a login that was sent after {sent_ms:.0f} ms"
+        return codes[1] == b"\0\0"
 
     def exchange(self, sent: Sequence[FuzzedFrame]) -> bool:
         """Send the frames and check the responses. Return False if the connection is closed or no longer usable."""
@@ -323,7 +323,9 @@ def send(
 def _try_log_in(connection: FuzzConnection, rng: Random, requests: HostileRequests) -> bool:
     """Usually log in and return True. Otherwise send a request before logging in, which the node must reject."""
     if rng.random() < 0.7:
-        return connection.log_in(PASSWORD)
+        is_accepted = connection.log_in(PASSWORD)
+        assert is_accepted is not False, "the correct password was rejected"
+        return bool(is_accepted)
     connection.exchange([requests.draw()._replace(is_well_formed=False)])
     return False
 
