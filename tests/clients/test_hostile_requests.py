@@ -61,7 +61,7 @@ def test_nothing_is_served_after_a_failed_login(hostile: HostileNode) -> None:
     requests, tally = HostileRequests(SEED), Tally()
     connection = FuzzConnection(hostile.login, tally)
     with connection.socket:
-        assert not connection.log_in("a wrong password")
+        assert connection.log_in("a wrong password") is False
         assert not connection.exchange([requests.draw()._replace(is_well_formed=False)])
     assert (tally.answered, tally.closed) == (0, 1)
 

@@ -82,7 +82,8 @@ async def test_a_slow_peer_holds_a_bounded_queue_of_whole_frames(keys: Path | No
             taken += 1
             assert taken < 1_000
         assert two.links.queued_bytes(one.id) <= SETTINGS.link_queue_bytes_max
-        await until(lambda: len(one.frames) == taken)
+        # A ping may be queued too.
+        await until(lambda: len(one.frames) == taken and not two.links.queued_bytes(one.id))
         assert [frame[:1] for _, frame in one.frames] == [b"%d" % (at % 10) for at in range(taken)]
         assert two.links.send(one.id, (bytes(32 * SETTINGS.link_queue_bytes_max),)), (
             "a single frame may exceed the queue limit"
