@@ -49,7 +49,8 @@ ACTIONS: Final = {
 }
 
 Context = grpc.aio.ServicerContext[bytes, bytes]
-HeldKey = tuple[bytes, Requester, ClientProfile]
+HeldKey = tuple[bytes, Requester, ClientProfile, int]
+"""The last item counts the changes of ACLs, so that a query is authorized and run again after one."""
 T = TypeVar("T")
 
 
@@ -142,7 +143,8 @@ class FlightService:
         if not (client.starts_early and isinstance(command, QueryCommand)):
             schema = await self._announce_schema(descriptor, context, requester)
             return encode_flight_info(schema, descriptor, descriptor.cmd)
-        key = descriptor.cmd + NONCE_TAG + secrets.token_bytes(16), requester, client
+        acl_change_count = self._sql.node.access.acl_change_count
+        key = descriptor.cmd + NONCE_TAG + secrets.token_bytes(16), requester, client, acl_change_count
         with ExitStack() as on_error:
             # The result outlives this call's ticket, and erasures and the memory budget must still reach it.
             ticket = on_error.enter_context(self._sql.node.streams.admission.open(str(requester.principal)))
@@ -177,7 +179,8 @@ class FlightService:
         return await self._sql.execute(command, requester, client)
 
     async def _do_get(self, request: bytes, context: Context, requester: Requester) -> None:
-        key = decode_message(pb.Ticket, request).ticket, requester, (client := self._read_client(context))
+        client = self._read_client(context)
+        key = decode_message(pb.Ticket, request).ticket, requester, client, self._sql.node.access.acl_change_count
         command, identity = decode_command(key[0]), await self._login.authenticate(_read_caller(context))
         if key in self._held and self._held[key][1].error is None:
             result, ticket, expiry = self._held.pop(key)

@@ -79,7 +79,7 @@ class SqlParser:
             mark = f"parentheses_{hash(shape) % (1 << 64)}"
             if serialized.count('"LIMIT_') + serialized.count('"orders"') > 1:
                 serialized = json.dumps(json.loads(serialized, object_hook=partial(_keep_parentheses, mark)))
-            text = _evaluate(connection, DESERIALIZE, serialized).replace(f"SELECT {mark} FROM ", "")  # noqa: S608
+            text = _evaluate(connection, DESERIALIZE, serialized).replace(f"SELECT {mark} FROM ", "")  # noqa: S608 - this text is removed, not run
             self._texts.put(shape, text, len(shape) + len(text))
         return text
 
