@@ -182,6 +182,8 @@ class FlightService:
         client = self._read_client(context)
         key = decode_message(pb.Ticket, request).ticket, requester, client, self._sql.node.access.acl_change_count
         command, identity = decode_command(key[0]), await self._login.authenticate(_read_caller(context))
+        if key in self._held:
+            self._held[key][1].check_erasures()  # No row has been sent, so the query can still run again.
         if key in self._held and self._held[key][1].error is None:
             result, ticket, expiry = self._held.pop(key)
             expiry.cancel()

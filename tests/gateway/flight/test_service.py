@@ -18,10 +18,14 @@ from gateway.flight.protocol import flight_pb2 as pb
 from gateway.flight.protocol import flight_sql_pb2 as sql
 from gateway.flight.service import ACTIONS, SERVICE
 from gateway.flight.settings import FlightSettings
+from sharding.access.interfaces import AclFilter, Operation
+from sharding.api import admission
 from sharding.api.topics import NewTopic
 from store.model.schema import Schema
+from tests.sharding.access.samples import acl
 from tests.support.flight_listener import FlightListener, encode_query, flight_listener
 from tests.support.polling import until_true
+from tests.support.services import pause_service
 
 START_MS = 1_700_000_000_000
 LONG = "SELECT i, repeat('x', 1000) AS x FROM range(3000000) AS t(i)"
@@ -98,6 +102,34 @@ async def test_adbc_runs_a_query_once_and_can_read_its_partition_at_any_time(tmp
         await start(LONG)
         await until_true(lambda: len(node.streams.admission.tickets) == 1)
     assert not node.streams.admission.tickets
+
+
+async def test_a_held_result_follows_erasures_and_acls(tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "HOLD_S", 600)
+    monkeypatch.setattr(admission, "ERASURE_POLL_S", 600)
+    login = {"username": "alice", "password": "wonderland"}
+    async with flight_listener(tmp_path) as listener:
+        await pause_service("erase")
+        await fill_topic(listener)
+        await listener.node.create("other")
+        await listener.secure_with_users(admin="root", alice="wonderland")
+        await listener.access.add_acls([acl("User:alice", Operation.READ, name) for name in ("t", "other")])
+
+        async def start(table):
+            text = f"SELECT count(*) FROM {table}"
+            return (await listener.with_cursor(lambda one: one.adbc_execute_partitions(text), **login))[0][0]
+
+        async def read(held):
+            return await listener.with_cursor(lambda one: one.adbc_read_partition(held) or one.fetchone()[0], **login)
+
+        held = await start("t WHERE _key = 'k1'")
+        await listener.node.node.erasures.erase("t", b"k1")
+        assert await read(held) == 0
+        held, listed = await start("t"), await start("information_schema.tables")
+        await listener.access.remove_acls([AclFilter(name="t")])
+        assert await read(listed) == 1
+        with pytest.raises(adbc.Error, match="PermissionDenied"):
+            await read(held)
 
 
 async def test_precise_timestamps_arrive_with_every_digit(tmp_path: Path) -> None:
