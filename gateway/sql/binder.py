@@ -38,7 +38,6 @@ from .syntax_tree import (
     get_strings,
     get_text,
     set_path,
-    walk,
 )
 from .tables import COLUMNS, TopicColumn, list_columns
 
@@ -86,7 +85,8 @@ class _Scope(NamedTuple):
     """The columns of each join with USING or NATURAL, the outermost first. They hide all others of their names."""
     aliases: Mapping[str, tuple[Column, bool]] = {}
     """The select list so far, and whether each column has an aggregate."""
-    parameters: frozenset[str] = frozenset()
+    parameters: Mapping[str, Json | None] = {}
+    """The parameters of the enclosing lambdas. The first of each has the call that passes elements to it."""
     sees_aggregates: bool = True
     is_having: bool = False
 
@@ -365,17 +365,19 @@ class _Binder:
                     self.binding.results[id(parent)] = query.columns[0]
                 continue
             if kind:
-                scope, parent = self._bind_expression(node, scope, is_order=not parent and not is_result), node
+                scope, parent = self._bind_expression(node, parent, scope, is_order=not parent and not is_result), node
             if kind not in {"CONSTANT", "COLUMN_REF"}:
                 pending += [(one, scope, parent) for one in reversed(node.values()) if type(one) in {dict, list}]
 
-    def _bind_expression(self, node: Json, scope: _Scope, *, is_order: bool) -> _Scope:
+    def _bind_expression(self, node: Json, parent: Json, scope: _Scope, *, is_order: bool) -> _Scope:
         """Bind one expression, and return the scope of its operands."""
         scope.query.expressions.append(node)
         if (kind := node["class"]) == "COLUMN_REF" or (kind == "FUNCTION" and "schema" in node):
             self._bind_name(node, scope)
         elif kind == "LAMBDA" and node.get("syntax_type") != "SINGLE_ARROW":  # JSON's arrow parses as a lambda too.
-            return scope._replace(parameters=scope.parameters.union(map(get_bare_name, walk(node["lhs"]))))
+            lhs = get_node(node, "lhs")
+            own = {get_bare_name(one): None if at else parent for at, one in enumerate(get_arguments(lhs) or [lhs])}
+            return scope._replace(parameters={**scope.parameters, **own})
         elif kind in {"STAR", "POSITIONAL_REFERENCE"}:
             self._count_steps(len(scope.items))
             if kind != "STAR" or "expr" in node:
@@ -387,6 +389,8 @@ class _Binder:
     def _bind_name(self, node: Json, scope: _Scope) -> None:
         path = _read_path(node, scope)
         if not path or (first := fold_name(path[0])) in scope.parameters:
+            if path and (call := scope.parameters[fold_name(path[0])]):
+                self.binding.lambda_calls[id(node)] = call
             return
         is_function = len(path) == 1 and first in _BARE_FUNCTIONS
         is_clock = is_function and first in _TIME_FUNCTIONS and node.get("query_location_length") != len(f'"{first}"')

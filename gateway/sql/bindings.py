@@ -156,6 +156,8 @@ class Binding:
     """The result column that an alias, a position or a scalar subquery means. It takes precedence."""
     receivers: dict[int, Column] = field(default_factory=dict[int, Column])
     """The column of a member or a method call, as in `point.x` and `page.upper()`."""
+    lambda_calls: dict[int, Json] = field(default_factory=dict[int, Json])
+    """The call, such as `list_filter`, behind each reference to the first parameter of a lambda."""
     cte_uses: set[int] = field(default_factory=set[int])
     references: list[Reference] = field(default_factory=list[Reference])
     hidden: dict[HiddenName, None] = field(default_factory=dict[HiddenName, None])

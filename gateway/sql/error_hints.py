@@ -45,6 +45,10 @@ _HINTS: Final = (
         re.compile(_TIME_AND_NUMBER.format(time=_TIME, number=_NUMBER)),
         "To compare a timestamp with epoch milliseconds, write epoch_ms(_ts) > 1792800000000.",
     ),
+    (
+        re.compile(r"Conversion Error: Could not convert Timestamp to higher precision"),
+        "Nanoseconds cover the years 1677 to 2262. To combine such a column t with other times, write t::TIMESTAMPTZ.",
+    ),
     (re.compile(r"Catalog Error: .* name to_char "), "To format a time, write strftime(_ts, '%Y-%m-%d %H:%M')."),
     (re.compile(r"Catalog Error: .* name convert_from "), _BLOB_HINT + "decode(_key) = 'Zürich'."),
     (

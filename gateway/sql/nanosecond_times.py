@@ -53,9 +53,11 @@ def admit_far_times(draft: Draft) -> bool:
         return False
     changed = list[Json]()
     for use in filter(_is_choice, draft.binding.expressions):
-        if all((fold_timestamp_us(one, draft.inputs) or 0) in _PRECISE_RANGE_US for one in list_alike(use)):
+        columns = dict.fromkeys(list_stored(list_alike(use), draft.binding))
+        is_near = all((fold_timestamp_us(one, draft.inputs) or 0) in _PRECISE_RANGE_US for one in list_alike(use))
+        if is_near and not any(fields.has_far_time(*one) for one in columns):
             continue
-        for table, name in dict.fromkeys(list_stored([use], draft.binding)):
+        for table, name in columns:
             if (field := fields.get_fields(table).get(name)) and field.column_type is AttributeType.TIMESTAMP_NS:
                 changed += list_alike(use)
                 cause = f"{name} is combined with a time outside the years 1677 to 2262, so it loses its nanoseconds"

@@ -43,6 +43,8 @@ _OPERATORS: Final = frozenset(("+", "-", "*", "/", "//", "%"))
 _KINDS: Final = {AttributeType.LONG: "BIGINT", AttributeType.STRING: _TEXT, AttributeType.JSON: _TEXT}
 _LITERALS: Final = {"INTEGER": "BIGINT", "NUMERIC": "DECIMAL", "STRING": _TEXT}
 _PARAMETERS: Final[Mapping[type, str]] = {int: "BIGINT", Decimal: "DECIMAL", float: "DOUBLE", str: _TEXT}
+_NESTED_MAX: Final = 3
+"""Reading hexadecimal text repeats the operand, which multiplies the statement's size at each level of nesting."""
 _LONG_DIGITS: Final = 20
 _WIDE: Final = f"DECIMAL({DECIMAL_DIGITS_MAX}, {DECIMAL_DIGITS_MAX - _LONG_DIGITS})"
 _FRACTION: Final = re.compile(r"(\.|[eE]-)[0-9]")
@@ -59,8 +61,7 @@ def keep_fractions(draft: Draft) -> bool:
     changes = [change for use in uses for change in _iter_casts(*use, types, draft)]
     changed = {id(one) for one, _ in changes}
     for operand, kind in reversed(changes):
-        # Repeating an operand that contains another one would double the statement at each level.
-        is_plain = sum(id(one) in changed for one in walk(operand)) > 1 or _read_fraction(operand, draft)
+        is_plain = sum(id(one) in changed for one in walk(operand)) > _NESTED_MAX or _read_fraction(operand, draft)
         if (call := nullifs.get(id(operand))) is None:
             wrap(operand, partial(make_cast if is_plain else _make_number, type_name=kind))
         elif is_plain:  # `nullif` must still return its text, which DuckDB converts to the type of the other argument.

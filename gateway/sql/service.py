@@ -740,7 +740,8 @@ async def _check_order(
 ) -> _StartedQuery:
     """Check the order of quoted numbers before a row is sent, and restart a query that had further rows."""
     check = await executor.run(lambda _: OrderCheck(draft, draft.topic_binding))
-    if not check.fields or (started.first.is_last and not await executor.run(lambda _: check.may_differ())):
+    is_read = started.first.is_last or check.sorts_result
+    if not check.fields or (is_read and not await executor.run(lambda _: check.may_differ())):
         return started
     await check.compare(executor, _prepare_parameters(draft, parameters))
     if started.first.is_last:

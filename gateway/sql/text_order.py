@@ -8,6 +8,7 @@ digest. Nothing else may distinguish the runs, so they have one thread, one `now
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from random import SystemRandom
 from typing import Final, NamedTuple
 
@@ -21,6 +22,7 @@ from .errors import DuckDbError, SqlFault
 from .execution import StatementExecutor
 from .expressions import (
     NULL,
+    get_function,
     get_integer,
     is_aggregate,
     iter_expressions,
@@ -82,6 +84,11 @@ class OrderCheck:
         for one in self.fields:
             one.shape = _make_shape(one.longest)
         return bool(self.fields)
+
+    @property
+    def sorts_result(self) -> bool:
+        """Whether quoted numbers sort the result, so that all records are read before its first row."""
+        return any(one.query is self._binding.queries[0] for one in self._orderings)
 
     def may_differ(self) -> bool:
         """Return False if the rows that have been read so far are known to have the same order in both meanings."""
@@ -178,13 +185,15 @@ def _iter_orderings(binding: Binding) -> Iterator[_Ordering]:
                 yield from (_Ordering(make_integer(at), [], [one], query) for at, one in enumerate(query.columns, 1))
             elif 0 < (at := _find_position(key, query, binding)) <= len(query.columns[: query.sure_count]):
                 yield _Ordering(key, [], [query.columns[at - 1]], query)
+            elif at or _is_all(key):
+                yield _Ordering(key, [], [key, *query.columns, *get_nodes(query.node, "select_list")], query)
             else:
-                unknown = [*query.columns, *get_nodes(query.node, "select_list")] if at or _is_all(key) else []
-                yield _Ordering(key, [], [key, *unknown], query)
+                yield from (_Ordering(one, [], [one], query) for [one] in _split_rows([key]))
     for use in (*binding.expressions, *list_pivot_expressions(binding)):
         receiver = binding.receivers.get(id(use))
         arguments = [use, *get_arguments(use)] if receiver else get_arguments(use)
-        for operands in _iter_operands(use, arguments):
+        groups = _iter_operands(use, arguments)
+        for operands in groups if "subquery" in use else chain.from_iterable(map(_split_rows, groups)):
             compared = results.get(id(get_node(use, "subquery").get("node")), [])
             yield _Ordering(
                 use, operands, [*(receiver if receiver and one is use else one for one in operands), *compared]
@@ -205,6 +214,15 @@ def _iter_operands(use: Json, arguments: list[Json]) -> Iterator[list[Json]]:
         yield arguments
     elif INEQUALITY.match(get_text(use, "comparison_type") or get_text(use, "type")):
         yield list_alike(use) or [get_node(use, "child")]
+
+
+def _split_rows(operands: Sequence[Json]) -> list[Sequence[Json]]:
+    """Return the corresponding members of rows such as `(order_id, price)`, so that an identifier keeps its order."""
+    functions = {*map(get_function, operands)}
+    names = {tuple(get_text(own, "name") for own in get_nodes(one, "arguments")) for one in operands}
+    if len(names) != 1 or not (functions == {"row"} or (functions == {"struct_pack"} and all(*names))):
+        return [operands]
+    return [one for group in zip(*map(get_arguments, operands), strict=True) for one in _split_rows(group)]
 
 
 def _rewrite_call(ordering: _Ordering) -> Iterator[tuple[Json, str]]:

@@ -56,6 +56,22 @@ async def check_follow(follower: Client, checks: QueryChecks) -> None:
     assert sorted(pick((await following).rows, "_ts")) == pick(rows, "_ts")
 
 
+async def check_ambiguities(node: Node, checks: QueryChecks) -> None:
+    """Check a name in another case and the order of quoted numbers, on records of two other nodes."""
+    schema = Schema.of({"P": "long", "Q": "long"})
+    await node.topic_admin.create_topic(NewTopic(name="mixed", replicas=[[1], [2]], schema=schema))
+    # The sample of the newest names does not reach `p`.
+    records = [{"timestamp": wall_ms() - 1_000, "value": {"p": 1, "price": "9.50"}}]
+    records += [{"key": str(at), "value": {"P": 2, "Q": 3, "price": "10.25"}} for at in range(500)]
+    (await checks.client.post(f"{API}/topics/mixed/records", json={"records": records})).raise_for_status()
+    for column, fact in (("p", "attribute P"), ("price", "different result")):
+        response = await checks.client.post(f"{API}/sql", json={"q": f"SELECT max({column}) FROM mixed"})
+        assert fact in response.text
+    assert await checks.sql("SELECT max(q) AS top, count(*) AS n FROM mixed WHERE price > '0'") == [
+        {"top": 3, "n": 501}
+    ]
+
+
 async def check_acls(node: Node, client: httpx.AsyncClient) -> None:
     """Check that every topic of a query is authorized, although the nodes that store them see no requester."""
     allowed = [acl("User:ANONYMOUS", Operation.READ, name) for name in ("trades", "logs")]
@@ -102,4 +118,5 @@ async def test_a_node_without_replicas_answers_every_kind_of_query(tmp_path: Pat
             found = await checks.sql(f"SELECT sum(price)::BIGINT AS total FROM {table} WHERE symbol <> 'ACME'")
             assert found == [{"total": sum(one["price"] for one in rows if one["symbol"] != "ACME")}]
         await check_follow(follower, checks)
+        await check_ambiguities(node, checks)
         await check_acls(node, client)

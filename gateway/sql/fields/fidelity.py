@@ -59,7 +59,7 @@ class Fidelity:
     `number_unit` is the usual unit of a time's numbers. `rounded` is a number that a double cannot hold. The field
     stays a double nevertheless if that is a fraction with which the statement only computes. `longest` is the
     longest known number, if most values are numbers. `shape` is a pattern that all numbers of a text field have
-    matched since it was set.
+    matched since it was set. `has_far_time` says that a finite time is beyond the range of nanoseconds.
     """
 
     stated: StatedType | None = None
@@ -69,6 +69,7 @@ class Fidelity:
     longest: str | None = None
     is_identifier: bool = False
     shape: str | None = None
+    has_far_time: bool = False
 
     def __post_init__(self) -> None:
         self._was_long = False
@@ -94,7 +95,11 @@ class Fidelity:
     def restore(self, field: Field, column: Column, probes: Sequence[Column]) -> Column | Loss:
         """Return the column with the values that the records have, or a value that its type cannot hold."""
         if field.kind is AttributeType.TIMESTAMP:
-            return _find_cut(field, column, probes[1:]) or self._restore_times(field, column, probes[0])
+            times = _find_cut(field, column, probes[1:]) or self._restore_times(field, column, probes[0])
+            if isinstance(times, Column):
+                sizes, size_max = np.abs(times.values.view(np.int64)), INT64_MAX * field.cell_unit.per_second // 10**9
+                self.has_far_time |= bool(((sizes > size_max) & (sizes < INT64_MAX)).any())
+            return times
         if self.shape and any(_iter_matches(column, NUMBER, self.shape)):
             self.shape = None
         if field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use:

@@ -26,7 +26,7 @@ from ..bindings import HiddenName
 from ..execution import StatementExecutor
 from ..syntax_tree import fold_name
 from .decoder import RecordDecoder
-from .messages import describe_other_case, warn_hidden
+from .messages import describe_other_case, warn_hidden, warn_unsearched
 from .search import find_any_path, list_newest_names, list_paths
 
 CACHE_BYTES: Final = 2 << 20
@@ -76,26 +76,33 @@ class HiddenFields:
                     raise InvalidQueryError(describe_other_case(topic, hidden))
                 sought.setdefault(topic, {}).update(dict.fromkeys(paths, hidden))
         for topic, paths in sought.items():
-            if paths and (found := await self._search(topic, frozenset(paths), executor)):
+            found = await self._search(topic, frozenset(paths), executor) if paths else None
+            if isinstance(found, str):
+                warnings |= {(topic, one.name): warn_unsearched(topic, one, found) for one in paths.values()}
+            elif found:
                 raise InvalidQueryError(describe_other_case(topic, paths[found]))
         return [*warnings.values()]
 
-    async def _search(self, name: str, paths: frozenset[FieldPath], executor: StatementExecutor) -> FieldPath | None:
-        """Return one of these paths that a topic has. Otherwise, keep the as-of token of the searched records."""
+    async def _search(
+        self, name: str, paths: frozenset[FieldPath], executor: StatementExecutor
+    ) -> FieldPath | str | None:
+        """Return one of these paths that a topic has, or the text of a read error. Otherwise, keep the as-of token."""
         stream = await open_stream(self._node, name)
         after = self._searched.get(key := (stream.topic.topic_id, paths))
         decoder = RecordDecoder(stream.topic, self._node.streams.writer_schemas)
         try:
             snapshot = await stream.take_snapshot(ALL_TIME, finality=Finality.NO_ATTRIBUTES, after=after)
-        except _READ_ERRORS:
-            return None
+        except _READ_ERRORS as error:
+            return str(error)
 
-        def search(_: object) -> FieldPath | None:
-            with suppress(*_READ_ERRORS):
+        def search(_: object) -> FieldPath | str | None:
+            try:
                 if found := find_any_path(decoder, snapshot.scan_plan, paths):
                     return found
-                self._searched.remove_if(lambda other: other == key)
-                self._searched.put(key, token, len(token) + NAME_BYTES * (len(paths) + 4))
+            except _READ_ERRORS as error:
+                return str(error)
+            self._searched.remove_if(lambda other: other == key)
+            self._searched.put(key, token, len(token) + NAME_BYTES * (len(paths) + 4))
             return None
 
         try:

@@ -171,6 +171,12 @@ def warn_hidden(topic: str, hidden: HiddenName) -> TopicWarning:
     )  # fmt: skip
 
 
+def warn_unsearched(topic: str, hidden: HiddenName, error: str) -> TopicWarning:
+    cause = f"{hidden.name} reads the attribute {hidden.attribute}, but topic {topic!r} may also have such a field"
+    message = f"The name {cause}. The search failed ({error}). For the attribute, write {quote_name(hidden.attribute)}."
+    return msgspec.structs.replace(warn_hidden(topic, hidden), problem="unchecked", cause=cause, message=message)
+
+
 def describe_other_case(topic: str, hidden: HiddenName) -> str:
     command = topics_command("alter", topic, ["--attribute", f"NAME=TYPE from {hidden.name}"])
     return (

@@ -91,6 +91,10 @@ class FieldResolver:
             return None
         return found if (found := self._get_search(table).decoder.fidelities[field.path]).longest else None
 
+    def has_far_time(self, table: str, column: str) -> bool:
+        field = self.get_fields(table).get(column)
+        return field is not None and self._get_search(table).decoder.fidelities[field.path].has_far_time
+
     def extend_scan(self, table: str, scan: ScanPlan, span: TimeRange) -> ScanPlan:
         """Return the events of a table with its fields, if it has any."""
         if not (fields := self.get_fields(table)):

@@ -13,7 +13,7 @@ from store.decoding.stated_types import EXACT_DIGITS_MAX
 
 from ..bindings import Binding, Column
 from ..constant_times import get_arguments, get_cast_type
-from ..expressions import get_string, has_star, list_alike, list_sort_keys
+from ..expressions import get_function, get_string, has_star, list_alike, list_sort_keys
 from ..json_arguments import FUNCTIONS as JSON_FUNCTIONS
 from ..syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text
 
@@ -31,15 +31,17 @@ SUBSCRIPTS: Final = frozenset(("ARRAY_EXTRACT", "ARRAY_SLICE", "STRUCT_EXTRACT")
 _PICKS_ANY: Final = re.compile(rf"{EXTREME.pattern}|list|array_agg|(list|array)_value|row|struct_pack|ifnull")
 _PICKS_FIRST: Final = re.compile(
     rf"nullif|unnest|unlist|[lr]?trim|mode|lag|lead|first|last|(any|first|last|nth)_value|{BY_SECOND.pattern}"
-    r"|(list|array|struct)_(extract|element|slice|first|last|distinct|reverse|filter)"
+    r"|arbitrary|(list|array|struct)_(extract|element|slice|first|last|distinct|reverse|filter)"
 )
+_MAPS: Final = re.compile(r"((list|array)_)?(transform|apply|reduce)")
+_JOINS_LISTS: Final = re.compile(r"flatten|(list|array)_(concat|cat|append|prepend)")
 _TEXTUAL: Final = re.compile(
     r"!?~~.*|\|\||concat\w*|upper|lower|len(gth)?|left|right|replace|contains|\w+_with|(regexp|str|substr|split)\w*"
     r"|[lr]?trim|[lr]pad|md5|hash|listagg|group_concat"
 )
 _ANY_TYPE: Final = re.compile(
     rf"{_PICKS_ANY.pattern}|{_PICKS_FIRST.pattern}|if|count|histogram|approx_count_distinct"
-    r"|typeof|arbitrary|to_json"
+    r"|typeof|to_json"
 )
 
 
@@ -130,42 +132,66 @@ def _classify_other(node: Json) -> tuple[Use, list[Json]]:
 def iter_values(
     expressions: Iterable[Json | Column], binding: Binding | None = None, *, only_leaves: bool = False
 ) -> Iterator[Json | Column]:
-    """Yield these expressions and those whose values they may return. A binding adds the columns behind names."""
-    pending, seen = [*expressions], set[int]()
+    """Yield these expressions and those whose values they may return. A binding adds the columns behind names.
+
+    Behind a reference such as `point.x`, only that member of a struct counts.
+    """
+    pending, seen = [(one, "") for one in expressions], set[tuple[int, str]]()
     reshaped = None
     while pending:
-        if id(node := pending.pop()) in seen:
+        node, member = pending.pop()
+        if (id(node), member) in seen:
             continue
-        seen.add(id(node))
+        seen.add((id(node), member))
         if isinstance(node, Column):
-            inputs, unknown = [*(node.inputs or filter(None, [node.expression]))], "" if node.stored else node.name
+            inputs, unknown = _list_column_inputs(node), "" if node.stored else node.name
         else:
             inputs, unknown = _list_inputs(node, binding), "".join(get_strings(node, "column_names")[-1:])
+            if member and get_function(node) == "struct_pack":
+                named = [one for one in get_nodes(node, "arguments") if fold_name(get_text(one, "name")) == member]
+                inputs, member = [get_node(one, "expression") for one in named] or inputs, ""
+            elif binding and not binding.resolve(node) and len(path := get_strings(node, "column_names")) > 1:
+                member = fold_name(unknown) if len(path) == 2 else ""
+            elif node.get("type") in SUBSCRIPTS or get_function(node).endswith("_extract"):
+                member = ""
         if not (inputs and only_leaves):
             yield node
-        pending += inputs
+        pending += [(one, member) for one in inputs]
         if unknown and not inputs and binding is not None:
             reshaped = _find_reshaped(binding) if reshaped is None else reshaped
-            pending += reshaped.get(fold_name(unknown), reshaped[""])
+            pending += [(one, "") for one in reshaped.get(fold_name(unknown), reshaped[""])]
+
+
+def _list_column_inputs(column: Column) -> Sequence[Json | Column]:
+    if column.query and "cte_name" in column.query.node:  # The binder leaves a recursive CTE's columns unknown.
+        at = column.query.columns.index(column)
+        return [one for operand in column.query.operands for one in operand.columns[at : at + 1]]
+    return column.inputs or [*filter(None, [column.expression])]
 
 
 def _list_inputs(node: Json, binding: Binding | None) -> Sequence[Json | Column]:
     if binding and (column := binding.resolve(node)):
         return [column]
+    if binding and "column_names" in node and (call := binding.lambda_calls.get(id(node))):
+        return [binding.receivers[id(call)]] if id(call) in binding.receivers else get_arguments(call)[:1]
     if binding and node.get("class") == "STAR":
         sources = [one for star in binding.stars if star.node is node for one in star.items]
         sources += [one for use, one in binding.whole_rows if use is node]
         return [one for source in sources for one in (*source.columns.values(), *get_nodes(source.node, "aggregates"))]
     function, receiver = get_text(node, "function_name").lower(), binding and binding.receivers.get(id(node))
     arguments = [receiver, *get_arguments(node)] if receiver else get_arguments(node)
-    if _PICKS_ANY.fullmatch(function) or function == "if":
+    if _MAPS.fullmatch(function):
+        return [get_node(one, "expr") for one in get_arguments(node) if "lhs" in one]
+    if _PICKS_ANY.fullmatch(function) or _JOINS_LISTS.fullmatch(function) or function == "if":
         return arguments[function == "if" :]
     if _PICKS_FIRST.fullmatch(function) or BY_FIRST.fullmatch(function) or "column_names" in node:
         return arguments[:1]
     if node.get("type") in SUBSCRIPTS:
         operand = get_nodes(node, "children")[0]  # A stored column is text, whose parts are other values.
-        return [] if binding and any(one.stored for one in binding.list_origins(operand)) else [operand]
-    return list_alike(node) if node.get("type") in {"OPERATOR_COALESCE", "CASE_EXPR"} else []
+        is_stored = binding and any(one.stored for one in binding.list_origins(operand))
+        return [] if is_stored or (binding and id(operand) in binding.lambda_calls) else [operand]
+    is_choice = node.get("type") in {"OPERATOR_COALESCE", "OPERATOR_TRY", "CASE_EXPR"}
+    return (get_nodes(node, "children") or list_alike(node)) if is_choice else []
 
 
 def _find_reshaped(binding: Binding) -> dict[str, list[Json | Column]]:

@@ -1,7 +1,10 @@
 """Which column, alias, field or function a name means."""
 
+from unittest.mock import patch
+
 import pytest
 
+from gateway.sql.fields import hidden_names
 from store.errors import InvalidQueryError
 from store.model.schema import Schema
 from tests.gateway.sql.fields.test_resolver import limit_searches, open_topics
@@ -94,6 +97,10 @@ async def test_a_name_never_reads_the_field_in_another_case_if_the_topic_has_bot
         await topics.produce("t", values)
         await topics.produce("declared", values, schema=Schema.of({"P": "long", "Q": "long"}))
         assert await topics.rows(f"SELECT max(P), max(q) FROM declared {early}") == [(2, 3)]
+        with patch.object(hidden_names, "find_any_path", side_effect=OSError("unreadable")):
+            *others, warning = await topics.warnings(f"SELECT max(p) FROM declared {early}")
+            assert (warning.problem, warning.affects_result, '"P"' in warning.message) == ("unchecked", True, True)
+            assert await topics.warnings(f'SELECT max("P") FROM declared {early}') == others
         with pytest.raises(InvalidQueryError, match="attribute P") as raised:
             await topics.rows(f"SELECT max(p) FROM declared {early}")
         await topics.run_command(str(raised.value).rpartition(": ")[2].replace("NAME=TYPE", "small=long"))

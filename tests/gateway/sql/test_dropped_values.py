@@ -17,7 +17,7 @@ from store.model.schema import Schema
 from store.query import mistyped_counter
 from tests.gateway.sql.fields.test_resolver import ORDERS, Registry, open_topics
 from tests.support.partitions import append_with_retry
-from tests.support.registry_fixtures import avro
+from tests.support.registry_fixtures import avro, prefix, protobuf, trade_file
 from tests.support.view_node import START_MS, SUMS, view_node
 
 pytestmark = pytest.mark.virtual_time
@@ -154,6 +154,18 @@ async def test_a_lost_envelope_and_a_changed_parent_are_reported_in_avro(tmp_pat
             await topics.produce(name, values, schema=schema)
             [warning] = await topics.warnings(f"SELECT sum(a.n) FROM {name}")
             assert (warning.affects_result, "schema 9" in warning.message) == (True, True)
+
+
+async def test_a_lost_envelope_is_reported_in_protobuf(tmp_path):
+    trade = prefix(3) + protobuf(trade_file(), "acme.Trade", {"quantity": 3}, b"\x02\x02")
+    values = [trade, trade, *[{"schema": None, "payload": {"quantity": 1}}] * 3]
+    schemas = {"registry": Registry(), "registered": SchemaCache(tmp_path / "s")}
+    async with open_topics(tmp_path, schemas=schemas) as topics:
+        await topics.produce("t", values, schema=Schema.of({"payload.quantity": "long from payload.quantity"}))
+        [warning] = await topics.warnings("SELECT sum(payload.quantity) FROM t")
+        assert (warning.problem, warning.count) == ("missing", 2)
+        await topics.run_command(warning.command)
+        assert await topics.rows("SELECT sum(coalesce(quantity, payload.quantity)) FROM t") == [(9,)]
 
 
 async def test_valid_data_and_tombstones_give_no_warning(tmp_path):

@@ -65,7 +65,7 @@ async def test_a_join_by_name_keeps_fractions_and_hexadecimal_text_still_matches
         for text, expected in {
             "SELECT qty FROM t WHERE word = 16": [(16,)],
             "SELECT nullif(word, 16) FROM t": [("6.5",), ("7",), (None,)],
-            "SELECT nullif(nullif(word, 7), 6) = 7 FROM t WHERE qty < 9": [(False,), (None,)],
+            "SELECT nullif(nullif(word, 7), 6) = 16 FROM t": [(False,), (True,), (None,)],
             f"SELECT b.q FROM {texts} FULL JOIN (SELECT '5.5' q) USING (q) JOIN {numbers} USING (q)": [(7,), (16,)],
             f"SELECT b.q FROM {numbers} NATURAL FULL JOIN (SELECT 1 q) NATURAL JOIN {texts}": [(7,), (16,)],
             f"FROM {numbers} JOIN (SELECT COLUMNS('q') FROM {texts}) USING (q)": [(7,), (16,)],

@@ -18,11 +18,11 @@ import pytest
 
 from gateway.sql import execution as working
 from gateway.sql.engine import SqlEngine, SqlSettings
-from gateway.sql.errors import DuckDbError, SqlEndedError
+from gateway.sql.errors import DuckDbError, SqlEndedError, SqlFault
 from gateway.sql.execution import StatementExecutor
 from gateway.sql.process import SqlConnection
-from gateway.sql.worker import interrupt
-from gateway.sql.worker_messages import Sandbox
+from gateway.sql.worker import _to_error_response, interrupt
+from gateway.sql.worker_messages import Sandbox, SqlFailure
 from sharding.api.turns import Turns
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError, QueryTooLargeError
@@ -330,3 +330,9 @@ def test_the_memory_guard_may_evict_the_worker_only_while_no_statement_uses_it(e
     assert (evict(), process.evict) == (False, None)
     first.close()
     assert (evict(), process.is_running, process.pin(second)) == (True, False, False)
+
+
+def test_a_serialization_error_is_a_lack_of_memory_only_if_an_allocation_failed():
+    for cause, is_memory in (("memory allocation failed", True), ("unknown field", False)):
+        error = duckdb.SerializationException(f"Serialization Error: {cause}")
+        assert (_to_error_response(error) == SqlFailure(SqlFault.MEMORY, str(error))) == is_memory

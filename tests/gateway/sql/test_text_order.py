@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from gateway.sql.text_order import OrderCheck
+from gateway.sql.worker_messages import BATCH_ROWS
 from store.errors import InvalidQueryError
 from store.model.schema import Schema
 from tests.gateway.sql.fields.test_resolver import Topics, open_topics
@@ -59,8 +61,20 @@ AMBIGUOUS = {
     "(SELECT symbol FROM t ORDER BY _ts LIMIT 3) ORDER BY {}": ("a", "b"),
     "SELECT {}, random() FROM t ORDER BY 1": (9.5, "10.25"),
     "SELECT count(*) FROM t WHERE {} >= '9.500'": (4, 0),
+    "SELECT symbol FROM t ORDER BY (_partition, {})": ("a", "b"),
+    "SELECT [x FOR x IN list({}) IF x > '50'][1] FROM t": (100, "9.50"),
+    "SELECT list_reduce(list({}), lambda a, b: greatest(a, b)) FROM t": (100, "9.50"),
+    "WITH RECURSIVE r(p) AS (SELECT {} FROM t UNION SELECT p FROM r) SELECT max(p) FROM r": (100, "9.50"),
+    "SELECT max(r.p) FROM (SELECT struct_pack(o := order_id, p := {}) AS r FROM t)": (100, "9.50"),
+    "SELECT list_max([try(x) FOR x IN flatten(list([{}]))]) FROM t": (100, "9.50"),
 }
 CLEAR = {
+    "SELECT price FROM t ORDER BY (order_id, price), {'o': order_id, 'p': price}": ("10.25",),
+    "SELECT max((order_id, price))[2], count_if((order_id, price) > ('11.00', '1')) FROM t": ("9.50", 2),
+    "SELECT max(r.o) FROM (SELECT {'o': order_id, 'p': price} AS r FROM t)": ("9.50",),
+    "SELECT [r.p FOR r IN list({'o': order_id, 'p': price}) IF r.o > '50'] FROM t": (["9.50"],),
+    "SELECT list_max([x[1:2] FOR x IN list(price)]), [x FOR x IN list(order_id) IF x > '5'] FROM t": ("9.", ["9.50"]),
+    "SELECT list_filter(list(price), lambda v, i: v > '0' AND i > '3') FROM t": (["100.00"],),
     "SELECT order_id, price FROM t ORDER BY ALL": ("10.25", "10.25"),
     "SELECT greatest(price, '1', NULL) FROM t ORDER BY price[1:2], _ts": ("10.25",),
     "SELECT symbol, price FROM t GROUP BY ALL ORDER BY min(_ts), t.price": ("a", "9.50"),
@@ -151,6 +165,16 @@ async def test_ties_volatile_functions_and_long_results_are_no_difference(tmp_pa
             assert len(await run_query(topics.sql, text)) == count, text
         text = "SELECT random() FROM t, range(9) ORDER BY g, price"
         assert await run_query(topics.sql, text) != await run_query(topics.sql, text)
+
+
+async def test_a_long_result_runs_once_if_it_is_sorted_by_numbers_of_one_shape(tmp_path, monkeypatch):
+    text = f"SELECT symbol FROM t, range({BATCH_ROWS}) ORDER BY "
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [TRADES[0], TRADES[3]])
+        with pytest.raises(InvalidQueryError, match="different result"):
+            await run_query(topics.sql, text + "price")
+        monkeypatch.delattr(OrderCheck, "compare")
+        assert len(await run_query(topics.sql, text + "rate")) == 2 * BATCH_ROWS
 
 
 @pytest.mark.system

@@ -8,6 +8,7 @@ import pytest
 from gateway.sql.fields import resolver
 from store.decoding.schema_cache import SchemaCache
 from store.errors import InvalidQueryError
+from store.model.schema import Schema
 from tests.gateway.sql.fields.test_resolver import ORDERS, Registry, limit_searches, open_topics
 from tests.support.connect_records import decimal, envelope, temporal, variable_decimal
 from tests.support.registry_fixtures import avro
@@ -91,8 +92,13 @@ async def test_mixed_numbers_are_text_only_where_their_spelling_counts(tmp_path)
 
 async def test_a_far_time_can_replace_a_field_with_nanoseconds(tmp_path):
     async with open_topics(tmp_path) as topics:
-        await topics.produce("t", [{"ts": "2026-01-05T09:30:00.000001001Z"}, {}])
+        values = [{"ts": "2026-01-05T09:30:00.000001001Z"}, dict.fromkeys(["valid_to", "d"], "9999-12-31T00:00:00Z")]
+        await topics.produce("t", values, schema=Schema.of({"d": "timestamp"}))
+        with pytest.raises(InvalidQueryError, match="t::TIMESTAMPTZ"):
+            await topics.rows("SELECT coalesce(ts, d) FROM t")
+        assert await topics.rows("SELECT year(max(coalesce(ts::TIMESTAMPTZ, d))) FROM t") == [(9999,)]
         for value in (
+            "coalesce(ts, valid_to)",
             "coalesce(ts, '9999-12-31')",
             "CASE WHEN ts < now() OR _offset = 0 THEN ts ELSE DATE '9999-12-31' END",
         ):
