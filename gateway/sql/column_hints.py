@@ -33,7 +33,7 @@ def find_column_hint(message: str, schemas: Sequence[Schema | None]) -> str | No
         return None
     name = found["name"].lower()
     if name == "_late":
-        return "SQL has no column _late. Query the view of late events instead, such as trades.__late."
+        return "SQL has no column _late. An uncompacted stream has a view of its late events, such as trades.__late."
     for column in (column for schema in schemas if schema is not None for column in schema.attributes):
         if column.lower().startswith((f"{name}.", f"{name}[")):
             return f"Put the name of a nested attribute in double quotes: {quote_name(column)}."

@@ -7,6 +7,7 @@ OWN_ERROR_MARK: Final = "~error~"
 """Encloses the message of a check that a pass has added to the statement."""
 _TIME: Final = r"TIMESTAMP(?: WITH TIME ZONE|_NS)?"
 _NUMBER: Final = r"(?:INTEGER_LITERAL|INTEGER|U?BIGINT|HUGEINT|DOUBLE|DECIMAL\(\d+,\d+\))"
+_ARITHMETIC: Final = r"[-+*/%]+|sum|avg|mean|abs|round|floor|ceil|quantile_cont|(?:stddev|var)\w*"
 _TIME_AND_NUMBER: Final = (
     r"Binder Error: Cannot (?:compare|mix) values of type"
     r" (?:{time} and (?:type )?{number}|{number} and (?:type )?{time}) "
@@ -58,6 +59,21 @@ _HINTS: Final = (
     (
         re.compile(r"Binder Error: No function matches [^']*'(?:first|last)\([^']*, TIMESTAMP"),
         "Write last(x ORDER BY _ts) instead of last(x, _ts).",
+    ),
+    (
+        re.compile(
+            rf"Binder Error: No function matches [^']*'(?:{_ARITHMETIC})"
+            rf"\((?:{_NUMBER}, )?VARCHAR(?:, (?:VARCHAR|{_NUMBER}))?\)"
+        ),
+        'Quoted numbers, such as "9.50", are text. To compute with them, add a cast, as in sum(price::DOUBLE).',
+    ),
+    (
+        re.compile(r"Binder Error: UNNEST\(\) can only be applied to .* not (?:VARCHAR|JSON)"),
+        "A list in a record is JSON text. Convert it first, as in unnest(tags::JSON::VARCHAR[]).",
+    ),
+    (
+        re.compile(r"Invalid Input Error: Malformed JSON"),
+        "To get null for a value that is not JSON, write TRY_CAST(_value AS JSON)->>'NAME'.",
     ),
     (re.compile(r"Catalog Error: .* name jsonb"), "Use json instead of jsonb, as in _value::json->>'NAME'."),
     (

@@ -88,7 +88,7 @@ def explain_mistyped(field: Field, cause: Cause) -> Cause:
     if cause.kind is not CauseKind.NULL:
         return cause
     is_text = field.kind is AttributeType.STRING
-    return Cause(CauseKind.WRONG_TYPE, f"it is {'not valid UTF-8 text' if is_text else 'NaN, infinite or damaged'}")
+    return Cause(CauseKind.WRONG_TYPE, f"it is NaN, infinite or {'not valid UTF-8 text' if is_text else 'damaged'}")
 
 
 def infer_field(path: FieldPath, value: object) -> Field:
@@ -145,6 +145,9 @@ def _explain_value(field: Field, value: object, *, has_values: bool) -> Cause:
         return Cause(CauseKind.WRONG_UNIT, text, None if has_values else fix)
     if fix == field or field.kind is AttributeType.JSON:
         return Cause(CauseKind.WRONG_TYPE, "the value is too large, out of range or not valid UTF-8")
+    if field.kind is AttributeType.LONG and fix is not None and fix.kind is AttributeType.STRING:
+        text = f"it is {_describe(value)}, which exceeds a long, and which a double would round"
+        return Cause(CauseKind.WRONG_TYPE, text, None if has_values else fix)
     if fix is None and not has_values:
         fix = _find_inner(field, value) or infer_field(field.path, value)
     return Cause(CauseKind.WRONG_TYPE, f"it is {_describe(value)} instead of {_EXPECTED[field.kind]}", fix)
@@ -170,6 +173,8 @@ def _widen(field: Field, value: object) -> Field | None:
 
 def _widen_for_number(field: Field, number: float) -> Field:
     if field.kind is AttributeType.LONG and not _is_long(number):
+        if isinstance(number, int):  # A double would merge neighbouring ids.
+            return _make_lenient(replace(field, kind=AttributeType.STRING))
         return replace(field, kind=AttributeType.DOUBLE)
     if field.kind is AttributeType.TIMESTAMP:
         unit = guess_unit(number) or declared_unit(field)

@@ -8,6 +8,8 @@ from ..decoding.decode_failures import NEEDS_LINE_FORMAT
 from ..decoding.documents import find_record_frame
 from ..decoding.faults import Fault, split_key, toggle_envelope
 from ..decoding.lenient_json import strip_prefix, try_parse_object
+from ..decoding.stated_types import NUMBERS
+from ..model.declarations import Declaration
 from ..model.events import Record
 from ..model.field_paths import FieldPath, RecordPart
 from ..model.fields import AttributeType, Field, TimeUnit
@@ -30,7 +32,7 @@ REPORTS: Final[Mapping[Fault, tuple[Problem, str]]] = {
 
 _RAW: Final = "Read such records from _value, or limit _ts to a range without them."
 _ADVICE: Final = {
-    Fault.MISTYPED: "No declaration reads all of the values, so correct the producer.",
+    Fault.MISTYPED: "No similar type reads all of the values, so correct the producer.",
     Fault.UNREADABLE: f"All fields of such a value are null, so correct the producer. {_RAW}",
     Fault.MULTILINE: f"Only the first point is an event, so make the producer send one point per record. {_RAW}",
     Fault.PARENT: f"No path reads all of the values, so correct the producer. {_RAW}",
@@ -92,6 +94,9 @@ def advise(schema: Schema, key: str, command: str | None) -> str:
         field = schema.field(other)
         if field.path == schema.field(name).path and field.kind is AttributeType.STRING and field.is_lenient:
             return f"To read such values as text, use the attribute {other!r}."
+    if fault is Fault.MISTYPED and (field := schema.field(name)).kind in NUMBERS:
+        text = Declaration.of(replace(field, kind=AttributeType.STRING, is_lenient=True), field.path).text
+        return f"{_ADVICE[fault]} To read both text and finite numbers, add an attribute of the type `{text}`."
     return _ADVICE[fault].replace("_value", schema.field(name).path.part) if name else _ADVICE[fault]
 
 

@@ -210,7 +210,9 @@ def iter_fault_warnings(
             continue
         if fault is Fault.MISTYPED:
             cause, text = "it is not a finite number", Field(AttributeType.STRING, fields[name].path, is_lenient=True)
-            command = make_command(decoder, {f"{name}_text": text})
+            as_text = replace(add_attributes(None, {name: text}), reads_lines=decoder.reads_lines)
+            is_null = decoder.make_sample([found.record]).decode(as_text).columns[name].is_null
+            command = make_command(decoder, {f"{name}_text": text}) if is_null is None or not is_null[0] else None
             advice = "Read it from _value." if command is None else f"To read it as text too, run: {command}"
         else:
             cause = diagnose_fault(topic, schema, key, decoder.make_sample([found.record]), [0], has_values=True)[1]

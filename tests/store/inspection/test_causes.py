@@ -4,7 +4,9 @@ import shlex
 
 import pytest
 
+from store.decoding.faults import Fault
 from store.inspection.causes import Unreadable, diagnose
+from store.inspection.fault_reports import advise
 from store.inspection.fix_commands import declare, fix_command, topics_command
 from store.model.schema import Schema
 
@@ -22,6 +24,9 @@ def explain(name, declaration, *documents, has_values=False):
         ("x", "long", {"x": "12.5"}, "wrong_type", "double lenient"),
         ("x", "long", {"x": 12.5}, "wrong_type", "double"),
         ("x", "long", {"x": "007"}, "wrong_type", "string"),
+        ("x", "long", {"x": 2**63 + 1}, "wrong_type", "string lenient"),
+        ("x", "long", {"x": str(2**63 + 1)}, "wrong_type", "string lenient"),
+        ("x", "long", {"X": 2**63 + 1}, "other_spelling", "string from X lenient"),
         ("x", "string", {"x": 42}, "wrong_type", "string lenient"),
         ("x", "boolean", {"x": "true"}, "wrong_type", "boolean lenient"),
         ("x", "double", {"x": {"value": 3, "unit": "C"}}, "wrong_type", "double from x.value"),
@@ -57,6 +62,11 @@ def test_no_fix_is_offered_that_would_lose_the_values_of_other_records():
     assert explain("x", "double", {"x": "none"}, has_values=True) == ("wrong_type", None)
     assert explain("x", "double", {"x": "1.5"}, has_values=True) == ("wrong_type", "double lenient")
     assert explain("code", "long", {"country": {"code": 1}}, has_values=True) == ("absent", None)
+
+
+def test_an_integer_beyond_a_long_among_others_gets_a_second_attribute():
+    assert explain("x", "long", {"x": 2**63 + 1}, has_values=True) == ("wrong_type", None)
+    assert "`string from x lenient`" in advise(Schema.of({"x": "long"}), Fault.MISTYPED + "x", None)
 
 
 def test_an_example_value_is_short_and_has_no_control_characters():
