@@ -292,7 +292,7 @@ def merge_rows(
 
 # List the pages of a column chunk at file position `start`, each with the fields of
 # `store.runs.parquet_pages.DataPage`. Return None if a page is invalid or unsupported.
-def pages(chunk: Buffer, start: int, /) -> list[tuple[int, int, bool, int, int, int, int | None]] | None: ...
+def pages(chunk: Buffer, start: int, /) -> list[tuple[int, int, int, int, int, int, int | None]] | None: ...
 
 # Fold a `store.aggregation.fold.FoldInput` from row `row` of block `block` on. `index` is from `GroupIndex`.
 # Each attribute has whether it is a double, and its state or None for each `Accumulator`. `columns` are the group
@@ -320,11 +320,18 @@ def number_groups(
     index: tuple[Int64Array, NDArray[np.int32], int, int, int], keys: Int64Array, numbers: Int64Array, /
 ) -> tuple[int, int]: ...
 
-# Fill `values` from Parquet's DELTA_BINARY_PACKED encoding. Return False if the data does not match.
-def deltas(packed: Buffer, values: Int64Array, /) -> bool: ...
-
-# Fill `values` with `table[code]` from Parquet's RLE_DICTIONARY encoding. Return False if the data does not match.
-def dictionary_codes(packed: Buffer, table: NDArray[np.int32], values: NDArray[np.int32], /) -> bool: ...
+# Fill `values` from a list of data pages, as `pages` describes them, with 0 for nulls. Codes become `table[code]`, and
+# pages without a table 64-bit numbers. `is_null` is None for a required column. Return the number of nulls, or -1 if
+# the data does not match.
+def decode_pages(
+    plain: Buffer,
+    pages: Sequence[tuple[int, int, int, int, int, int, int | None]],
+    table: NDArray[np.int32] | None,
+    has_microseconds: bool,
+    values: NDArray[np.generic],
+    is_null: NDArray[np.bool_] | None,
+    /,
+) -> int: ...
 
 # Locate exactly `len(starts)` PLAIN byte arrays, or return False if `plain` does not consist of that many.
 def plain_spans(plain: Buffer, starts: Int64Array, ends: Int64Array, /) -> bool: ...

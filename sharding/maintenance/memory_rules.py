@@ -32,6 +32,7 @@ HYSTERESIS_SHARE: Final = 1 / 20
 CACHE_SHARE: Final = 1 / 8
 LARGE_CACHE_SHARE: Final = 1 / 4
 LARGE_BASE_BYTES: Final = 1 << 30
+UNLIMITED_CACHE_BYTES: Final = 192 << 20
 # The largest share of the limit that Python's allocator is assumed to keep for reuse.
 REUSABLE_SHARE: Final = 1 / 16
 # The assumed maximum fill rate. Indexing events of a narrow schema at full speed reaches a twentieth of it.
@@ -182,7 +183,9 @@ def compute_byte_delay_ms(expected_bytes: int, bytes_max: int) -> float:
 
 
 def compute_cache_budget(bytes_max: int) -> int:
-    """Return the bytes that all caches together may use while there is no memory pressure."""
+    """Return the bytes that all caches together may use while there is no memory pressure. 0 is no memory limit."""
+    if not bytes_max:
+        return UNLIMITED_CACHE_BYTES
     return int(max(CACHE_SHARE * bytes_max, LARGE_CACHE_SHARE * (bytes_max - LARGE_BASE_BYTES)))
 
 

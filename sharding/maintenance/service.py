@@ -103,8 +103,9 @@ class Maintenance:
         host.on_installing.subscribe(self.packer.on_installing)
         follower.replica_cleanup.on_log_removed.subscribe(self.packer.remove)
         self.remote_packs = RemotePackService(remote, remote_reader, self.packer, self.find_sealed_end)
-        caches = [*time.caches, *self.packer.caches]
-        self.memory = MemoryBudget(settings.memory, self._shards, time, caches, logger=logger)
+        for cache in self.packer.caches:
+            time.caches.budget.add(cache)
+        self.memory = MemoryBudget(settings.memory, self._shards, time, [time.caches], logger=logger)
         self.disk = DiskBudget(
             follower.cluster,
             settings.disk,

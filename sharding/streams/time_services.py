@@ -92,8 +92,8 @@ from .watermark_timekeeper import Timekeeper
 class TimeSettings:
     """The settings of the event-time services.
 
-    `threads` is the number of worker threads that queries and views share. `cache_bytes` limits the cache of decoded
-    run columns, and `decoded_bytes` that of decoded log batches. `registered` caches the schemas fetched from
+    `threads` is the number of worker threads that queries and views share. `cache_bytes` limits all caches of data
+    together, and `decoded_bytes` that of decoded log batches. `registered` caches the schemas fetched from
     `registry`, or else from `built_in`. `has_remote_producers` enables `recovery.ms`, which an embedded database does
     not need because no client buffers records while it is closed. With `is_read_only`, the catalog may be
     uncommitted (`raft.read_only`), so a run that it does not list may still be needed.
@@ -131,7 +131,8 @@ class TimeServices:
         self._cache = DecodedCache(settings.cache_bytes)
         self.column_cache = self._cache.columns
         decoded = DecodedBatchCache(settings.decoded_bytes)
-        self.caches = self._cache, decoded.cache
+        self._cache.budget.add(decoded.cache)
+        self.caches = self._cache
         self.files = files = FileRegistry(settings.sealing.topics_folder)
         self.exports_folder = exports_folder(files.topics_folder)
         queries = anyio.CapacityLimiter(settings.threads)

@@ -14,6 +14,7 @@ class BytesCache(Generic[K, V]):
 
     def __init__(self, bytes_max: int) -> None:
         self.configured_bytes_max = bytes_max
+        self.on_added: Callable[[int], None] | None = None
         self._bytes_max = bytes_max
         self._size = 0
         self._entries: OrderedDict[K, tuple[V, int]] = OrderedDict()
@@ -39,6 +40,8 @@ class BytesCache(Generic[K, V]):
             self._entries[key] = value, size
             self._size += size
             self._evict()
+        if self.on_added is not None:
+            self.on_added(size)
 
     def resize(self, share: float) -> None:
         """Set the capacity to a fraction of the configured size, and evict any excess immediately."""

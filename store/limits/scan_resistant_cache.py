@@ -55,6 +55,7 @@ class ScanResistantCache(Generic[K, V]):
     def __init__(self, bytes_max: int) -> None:
         self.configured_bytes_max = self.bytes_max = bytes_max
         self.hit_count = self.miss_count = 0
+        self.on_added: Callable[[int], None] | None = None
         self._main: OrderedDict[K, _Entry[V]] = OrderedDict()
         self._probation: OrderedDict[K, _Entry[V]] = OrderedDict()
         self._ghosts: OrderedDict[K, int] = OrderedDict()
@@ -101,17 +102,25 @@ class ScanResistantCache(Generic[K, V]):
             if size_bytes + (0 if shared is None else shared.size_bytes) > self.bytes_max // 2 or key in self:
                 return
             self._clock += 1
+            before_bytes = self._size_bytes
             entry = _Entry(value, size_bytes, shared, self._clock)
             self._count(entry, probation=1)
+            added_bytes = self._size_bytes - before_bytes
             self._probation[key] = entry
             self._try_promote(key, entry, self._ghosts.pop(key, 0))
             self._evict()
+        if self.on_added is not None:
+            self.on_added(added_bytes)
 
     def recount(self, shared: SharedPart) -> None:
         """Account for the growth of a shared part, if a cached entry refers to it."""
         with self._lock:
+            before_bytes = self._size_bytes
             self._count_shared(shared, 0, 0)
+            added_bytes = self._size_bytes - before_bytes
             self._evict()
+        if added_bytes and self.on_added is not None:
+            self.on_added(added_bytes)
 
     def resize(self, share: float) -> None:
         """Set the capacity to a fraction of the configured size, and evict any excess immediately."""

@@ -15,8 +15,8 @@
  *     find_text  find the byte ranges that contain a text                       store/model/byte_spans.py
  *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
- *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
- *     dictionary_codes, plain_spans     decode a dictionary-encoded column      store/runs/dictionary_pages.py
+ *     decode_pages   decode the pages of a Parquet column                       store/runs/parquet_pages.py
+ *     plain_spans    locate the strings of a Parquet page                       store/runs/dictionary_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
  *     sum_column the same for an entire column                                  store/model/segment_sums.py
  *     sum_leaves merge the aggregates of leaves of the time index               store/index/leaves.py
@@ -89,8 +89,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"find_oldest", kernel_find_oldest, METH_VARARGS, NULL},
     {"merge_rows", kernel_merge_rows, METH_VARARGS, NULL},
     {"pages", kernel_pages, METH_VARARGS, NULL},
-    {"deltas", kernel_deltas, METH_VARARGS, NULL},
-    {"dictionary_codes", kernel_dictionary_codes, METH_VARARGS, NULL},
+    {"decode_pages", kernel_decode_pages, METH_VARARGS, NULL},
     {"plain_spans", kernel_plain_spans, METH_VARARGS, NULL},
     {"sum_up", kernel_sum_up, METH_VARARGS, NULL},
     {"sum_column", kernel_sum_column, METH_VARARGS, NULL},

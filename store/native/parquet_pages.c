@@ -30,7 +30,10 @@ typedef struct {
 
 /* A field's path: its number, appended to the numbers of the enclosing structs. */
 #define WITHIN(place, number) ((place) * 16 + (number))
-enum { KIND = 1, PLAIN_BYTES, PACKED_BYTES, DATA = 5, STATISTICS = WITHIN(DATA, 5) };
+enum { KIND = 1, PLAIN_BYTES, PACKED_BYTES, DATA = 5, DICTIONARY = 7, STATISTICS = WITHIN(DATA, 5) };
+enum { DATA_PAGE = 0, DICTIONARY_PAGE = 2 };
+/* Parquet's encodings. ENTRIES stands for a PLAIN dictionary page. */
+enum { PLAIN = 0, ENTRIES = 2, DELTAS = 5, CODES = 8 };
 
 /* Read a struct in Thrift's compact protocol. Its fields must be in ascending order. */
 static bool read_head(Cursor *from, int64_t place, PageHead *head) {
@@ -45,8 +48,8 @@ static bool read_head(Cursor *from, int64_t place, PageHead *head) {
             if (here == KIND) head->kind = value;
             if (here == PLAIN_BYTES) head->plain_bytes = value;
             if (here == PACKED_BYTES) head->packed_bytes = value;
-            if (here == WITHIN(DATA, 1)) head->count = value;
-            if (here == WITHIN(DATA, 2)) head->encoding = value;
+            if (here == WITHIN(head->kind ? DICTIONARY : DATA, 1)) head->count = value;
+            if (here == WITHIN(head->kind ? DICTIONARY : DATA, 2)) head->encoding = value;
             break;
         case 8:
             if (!read_unsigned(from, &value) || value > from->end - from->at) return false;
@@ -62,18 +65,41 @@ static bool read_head(Cursor *from, int64_t place, PageHead *head) {
     return true;
 }
 
-/* Read the header of a numeric data page, or return false for anything unsupported. */
+/* Read the header of a page, or return false for anything unsupported. */
 static bool read_page(Cursor *from, PageHead *head) {
     const int64_t most = 1 << 26;
     *head = (PageHead){-1, -1, -1, -1, -1, {NULL, NULL}};
-    if (!read_head(from, 0, head) || head->kind != 0 || (head->encoding != 0 && head->encoding != 5)) return false;
+    if (!read_head(from, 0, head)) return false;
+    bool is_known = head->encoding == PLAIN || head->encoding == DELTAS || head->encoding == CODES;
+    if (head->kind == DICTIONARY_PAGE && head->encoding == PLAIN) head->encoding = ENTRIES;
+    else if (head->kind != DATA_PAGE || !is_known) return false;
     if (head->count < 0 || head->count > most || head->plain_bytes < 0 || head->plain_bytes > most) return false;
-    if (head->packed_bytes < 0 || head->packed_bytes > from->end - from->at) return false;
-    return !head->greatest.at || head->greatest.end - head->greatest.at == 8;
+    return head->packed_bytes >= 0 && head->packed_bytes <= from->end - from->at;
 }
 
 /* The limit on values per miniblock of deltas. Parquet's own writers use 32. */
 enum { PACKED_MAX = 1024 };
+/* This many bit-packed values fill a whole number of bytes. */
+enum { GROUP = 8 };
+
+/* Run `LOOP(width)`. The common widths become constants, which makes all shifts and masks constant too. */
+#define FOUR_WIDTHS(LOOP, first)                                                                                       \
+    case first: LOOP(first); break;         case first + 1: LOOP(first + 1); break;                                    \
+    case first + 2: LOOP(first + 2); break; case first + 3: LOOP(first + 3); break;
+#define BY_WIDTH(LOOP, width)                                                                                          \
+    switch (width) {                                                                                                   \
+        FOUR_WIDTHS(LOOP, 0) FOUR_WIDTHS(LOOP, 4) FOUR_WIDTHS(LOOP, 8) FOUR_WIDTHS(LOOP, 12) FOUR_WIDTHS(LOOP, 16)     \
+    default: LOOP(width);                                                                                              \
+    }
+#define UNROLLED static inline __attribute__((always_inline))
+
+UNROLLED uint64_t add_deltas(const uint8_t *packed, unsigned width, uint64_t least, uint64_t value, int64_t *to,
+                             int64_t count) {
+    for (; count >= GROUP; count -= GROUP, packed += width, to += GROUP)
+#pragma GCC unroll 8
+        for (size_t i = 0; i < GROUP; i++) to[i] = (int64_t)(value += least + bits_at(packed, i * width, width));
+    return value;
+}
 
 /* Decode Parquet's DELTA_BINARY_PACKED. Each block has a minimum delta, and the excess over it is bit-packed in
  * miniblocks, each as wide as its largest value. Arithmetic wraps at 64 bits. */
@@ -82,7 +108,7 @@ static bool read_deltas(Cursor from, Py_ssize_t count, int64_t *to) {
     for (int i = 0; i < 3; i++)
         if (!read_unsigned(&from, &head[i])) return false;
     int64_t part_count = head[1], part = part_count > 0 ? head[0] / part_count : 0;
-    if (part < 1 || part > PACKED_MAX || head[2] != count || !read_varint(&from, 64, &value)) return false;
+    if (part < 1 || part > PACKED_MAX || part % GROUP || head[2] != count || !read_varint(&from, 64, &value)) return false;
     if (count) *to++ = value, count--;
     while (count) {
         int64_t least;
@@ -97,7 +123,9 @@ static bool read_deltas(Cursor from, Py_ssize_t count, int64_t *to) {
             const uint8_t *packed = from.at;
             if ((size_t)(from.end - from.at) < bytes + 8) packed = memcpy(last, from.at, bytes);
             int64_t here = count < part ? count : part;
-            for (int64_t j = 0; j < here; j++)
+#define ADD(width) value = (int64_t)add_deltas(packed, width, (uint64_t)least, (uint64_t)value, to, here)
+            BY_WIDTH(ADD, width)
+            for (int64_t j = here - here % GROUP; j < here; j++)
                 to[j] = value = (int64_t)((uint64_t)value + (uint64_t)least + bits_at(packed, (size_t)j * width, width));
             to += here;
             from.at += bytes, count -= here;
@@ -106,9 +134,9 @@ static bool read_deltas(Cursor from, Py_ssize_t count, int64_t *to) {
     return true;
 }
 
-/* Convert eight little-endian bytes to an int, or return None if they are absent. */
+/* Convert eight little-endian bytes to an int, or return None for any other length. */
 static PyObject *read_optional_int64(Cursor from) {
-    if (!from.at) return Py_NewRef(Py_None);
+    if (!from.at || from.end - from.at != 8) return Py_NewRef(Py_None);
     uint64_t value = 0;
     for (int i = 0; i < 8; i++) value |= (uint64_t)from.at[i] << 8 * i;
     return PyLong_FromLongLong((long long)value);
@@ -130,54 +158,57 @@ PyObject *kernel_pages(PyObject *module, PyObject *args) {
             break;
         }
         long long place = at + (from.at - start), packed_bytes = head.packed_bytes, plain_bytes = head.plain_bytes;
-        PyObject *page = Py_BuildValue("LLNLLLN", rows, rows + head.count, PyBool_FromLong(head.encoding), place,
+        PyObject *page = Py_BuildValue("LLiLLLN", rows, rows + head.count, (int)head.encoding, place,
                                        packed_bytes, plain_bytes, read_optional_int64(head.greatest));
         if (!page || PyList_Append(found, page)) Py_CLEAR(found);
         Py_XDECREF(page);
-        rows += head.count;
+        if (head.encoding != ENTRIES) rows += head.count;
         from.at += head.packed_bytes;
     }
     PyBuffer_Release(&chunk);
     return found;
 }
 
-PyObject *kernel_deltas(PyObject *module, PyObject *args) {
-    Py_buffer packed = {0}, values = {0};
-    PyObject *array, *found = NULL;
-    (void)module;
-    if (!PyArg_ParseTuple(args, "y*O:deltas", &packed, &array)) return NULL;
-    Py_ssize_t count = PyObject_Size(array);
-    if (count >= 0 && get_array(array, &values, PyBUF_WRITABLE, count, sizeof(int64_t))) {
-        const uint8_t *start = packed.buf;
-        found = PyBool_FromLong(read_deltas((Cursor){start, start + packed.len}, count, values.buf));
-    }
-    PyBuffer_Release(&values);
-    PyBuffer_Release(&packed);
-    return found;
+/* The values for which codes stand. */
+typedef struct {
+    const int32_t *at;
+    size_t count;
+} CodeTable;
+
+UNROLLED bool look_up(const uint8_t *packed, unsigned width, CodeTable table, int32_t *to, size_t groups) {
+    for (; groups; groups--, packed += width, to += GROUP)
+#pragma GCC unroll 8
+        for (size_t i = 0; i < GROUP; i++) {
+            uint64_t code = bits_at(packed, i * width, width);
+            if (code >= table.count) return false;
+            to[i] = table.at[code];
+        }
+    return true;
 }
 
-/* Decode RLE_DICTIONARY: a bit width, then runs that repeat one code or hold groups of eight bit-packed codes. Each code
- * is replaced by its entry in `table`. */
-static bool read_codes(Cursor from, const int32_t *table, size_t table_count, int32_t *to, size_t count) {
-    enum { GROUP = 8, WIDTH_MAX = 32 };
-    int byte = take(&from);
-    if (count && (byte == END || byte > WIDTH_MAX)) return false;
-    size_t width = (size_t)byte;
+/* Decode runs that repeat one code or hold groups of bit-packed codes, and replace each code by its entry in `table`. */
+static bool read_codes(Cursor from, unsigned width, CodeTable table, int32_t *to, size_t count) {
+    enum { WIDTH_MAX = 32 };
     while (count) {
         int64_t head;
-        if (!read_unsigned(&from, &head) || head < 2) return false;
+        if (width > WIDTH_MAX || !read_unsigned(&from, &head) || head < 2) return false;
         uint64_t length = (uint64_t)head >> 1;
         if (head & 1) {
+            if (length <= count / GROUP && length * width + 8 <= (size_t)(from.end - from.at)) {
+#define LOOK_UP(width) if (!look_up(from.at, width, table, to, length)) return false
+                BY_WIDTH(LOOK_UP, width)
+                from.at += length * width, to += length * GROUP, count -= length * GROUP;
+                continue;
+            }
             for (; length && count; length--) {
-                size_t left = (size_t)(from.end - from.at), here = count < GROUP ? count : GROUP;
-                const uint8_t *packed = from.at;
-                uint8_t last[WIDTH_MAX + 8];
-                if (left < width) return false;
-                if (left < width + 8) packed = memcpy(memset(last, 0, sizeof last), from.at, width);
+                size_t here = count < GROUP ? count : GROUP;
+                uint8_t packed[WIDTH_MAX + 8] = {0};
+                if ((size_t)(from.end - from.at) < width) return false;
+                memcpy(packed, from.at, width);
                 for (size_t i = 0; i < here; i++) {
-                    uint64_t code = bits_at(packed, i * width, (unsigned)width);
-                    if (code >= table_count) return false;
-                    to[i] = table[code];
+                    uint64_t code = bits_at(packed, i * width, width);
+                    if (code >= table.count) return false;
+                    to[i] = table.at[code];
                 }
                 from.at += width, to += here, count -= here;
             }
@@ -186,8 +217,8 @@ static bool read_codes(Cursor from, const int32_t *table, size_t table_count, in
             uint64_t code = 0;
             if ((size_t)(from.end - from.at) < bytes) return false;
             for (size_t i = 0; i < bytes; i++) code |= (uint64_t)*from.at++ << 8 * i;
-            if (code >= table_count) return false;
-            int32_t value = table[code];
+            if (code >= table.count) return false;
+            int32_t value = table.at[code];
             for (size_t i = 0; i < here; i++) to[i] = value;
             to += here, count -= here;
         }
@@ -195,22 +226,98 @@ static bool read_codes(Cursor from, const int32_t *table, size_t table_count, in
     return true;
 }
 
-PyObject *kernel_dictionary_codes(PyObject *module, PyObject *args) {
-    Py_buffer packed = {0}, table = {0}, values = {0};
-    PyObject *arrays[2], *found = NULL;
-    (void)module;
-    if (!PyArg_ParseTuple(args, "y*OO:dictionary_codes", &packed, &arrays[0], &arrays[1])) return NULL;
-    Py_ssize_t table_count = PyObject_Size(arrays[0]), count = table_count < 0 ? -1 : PyObject_Size(arrays[1]);
-    if (count >= 0 && get_array(arrays[0], &table, PyBUF_SIMPLE, table_count, sizeof(int32_t)) &&
-        get_array(arrays[1], &values, PyBUF_WRITABLE, count, sizeof(int32_t))) {
-        const uint8_t *start = packed.buf;
-        Cursor from = {start, start + packed.len};
-        found = PyBool_FromLong(read_codes(from, table.buf, (size_t)table_count, values.buf, (size_t)count));
+/* Decode the definition levels at the start of a page into a zeroed mask. Return the number of nulls, or -1. */
+static Py_ssize_t read_nulls(Cursor *page, Py_ssize_t count, uint8_t *is_null) {
+    if (page->end - page->at < 4) return -1;
+    const uint8_t *at = page->at;
+    int64_t size = at[0] | at[1] << 8 | at[2] << 16 | (int64_t)at[3] << 24, head;
+    if (size > page->end - at - 4) return -1;
+    Cursor from = {at + 4, page->at = at + 4 + size};
+    Py_ssize_t null_count = 0;
+    for (Py_ssize_t here; count; count -= here, is_null += here) {
+        if (!read_unsigned(&from, &head) || head < 2) return -1;
+        int64_t bytes = head & 1 ? head >> 1 : 1;
+        if (bytes > from.end - from.at) return -1;
+        int64_t length = head & 1 ? bytes * GROUP : head >> 1;
+        here = length < count ? (Py_ssize_t)length : count;
+        if (head & 1)
+            for (size_t i = 0; i < (size_t)here; i++) null_count += is_null[i] = !(from.at[i / 8] >> i % 8 & 1);
+        else if (!*from.at)
+            memset(is_null, 1, (size_t)here), null_count += here;
+        from.at += bytes;
     }
+    return null_count;
+}
+
+/* Move the values at the end of `to` to their rows, and put 0 into the others. */
+#define SPREAD(Type)                                                                                                   \
+    for (Type *row = to, *next = row + null_count, *end = row + count; row < next; row++, is_null++) {                 \
+        *row = next < end ? *next & ((Type)*is_null - 1) : 0;                                                          \
+        next += !*is_null;                                                                                             \
+    }
+
+/* Decode a page into int32 if there is a table, and otherwise into int64. Return the number of nulls, or -1. */
+static Py_ssize_t read_rows(Cursor from, int encoding, const CodeTable *table, Py_ssize_t count, void *to,
+                            uint8_t *is_null) {
+    Py_ssize_t null_count = is_null ? read_nulls(&from, count, is_null) : 0, present = count - null_count;
+    if (null_count < 0 || (encoding == CODES) != (table != NULL)) return -1;
+    if (table) {
+        unsigned width = (unsigned)take(&from);
+        if (!read_codes(from, width, *table, (int32_t *)to + null_count, (size_t)present)) return -1;
+        SPREAD(int32_t)
+        return null_count;
+    }
+    int64_t *numbers = (int64_t *)to + null_count;
+    if (encoding == PLAIN && from.end - from.at == 8 * present)
+        for (Py_ssize_t i = 0; i < present; i++) numbers[i] = (int64_t)bits_at(from.at + 8 * i, 0, 64);
+    else if (encoding != DELTAS || !read_deltas(from, present, numbers))
+        return -1;
+    SPREAD(int64_t)
+    return null_count;
+}
+
+/* Divide multiples of 1,000 by it: a shift for 8, and a product with the inverse of 125 modulo 2 ** 64. */
+static void convert_to_milliseconds(int64_t *at, Py_ssize_t count) {
+#pragma GCC unroll 8
+    for (Py_ssize_t i = 0; i < count; i++) at[i] = (int64_t)((uint64_t)(at[i] >> 3) * 0x1CAC083126E978D5);
+}
+
+PyObject *kernel_decode_pages(PyObject *module, PyObject *args) {
+    Py_buffer plain = {0}, entries = {0}, values = {0}, nulls = {0};
+    PyObject *pages, *codes, *array, *mask;
+    int has_microseconds;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "y*O!OpOO:decode_pages", &plain, &PyList_Type, &pages, &codes, &has_microseconds, &array,
+                          &mask))
+        return NULL;
+    bool has_table = codes != Py_None;
+    Py_ssize_t rows = PyObject_Size(array), entry_count = has_table && rows >= 0 ? PyObject_Size(codes) : 0;
+    Py_ssize_t item_bytes = has_table ? 4 : 8, row = 0, used = 0, null_count = 0;
+    bool is_valid = rows >= 0 && entry_count >= 0 && get_array(array, &values, PyBUF_WRITABLE, rows, item_bytes) &&
+                    (!has_table || get_array(codes, &entries, PyBUF_SIMPLE, entry_count, 4)) &&
+                    (mask == Py_None || get_array(mask, &nulls, PyBUF_WRITABLE, rows, 1));
+    if (is_valid && nulls.buf) memset(nulls.buf, 0, (size_t)rows);
+    for (Py_ssize_t i = 0; is_valid && i < PyList_Size(pages); i++) {
+        Py_ssize_t first, end, size;
+        PyObject *unused;
+        int encoding;
+        is_valid = PyArg_ParseTuple(PyList_GetItem(pages, i), "nniOOnO", &first, &end, &encoding, &unused, &unused, &size,
+                                    &unused) &&
+                   0 <= first && first <= end && end - first <= rows - row && 0 <= size && size <= plain.len - used;
+        if (!is_valid) break;
+        const uint8_t *start = (const uint8_t *)plain.buf + used;
+        void *to = (uint8_t *)values.buf + row * item_bytes;
+        CodeTable table = {entries.buf, (size_t)entry_count};
+        Py_ssize_t found = read_rows((Cursor){start, start + size}, encoding, has_table ? &table : NULL, end - first, to,
+                                     nulls.buf ? (uint8_t *)nulls.buf + row : NULL);
+        if ((is_valid = found >= 0) && has_microseconds && !has_table) convert_to_milliseconds(to, end - first);
+        null_count += found, row += end - first, used += size;
+    }
+    PyBuffer_Release(&nulls);
     PyBuffer_Release(&values);
-    PyBuffer_Release(&table);
-    PyBuffer_Release(&packed);
-    return found;
+    PyBuffer_Release(&entries);
+    PyBuffer_Release(&plain);
+    return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(is_valid && row == rows ? null_count : -1);
 }
 
 /* Locate PLAIN byte arrays, each a 32-bit little-endian length followed by its bytes. */

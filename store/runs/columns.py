@@ -13,7 +13,7 @@ released.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from itertools import count, pairwise
@@ -32,6 +32,7 @@ from ..limits.lru_cache import BytesCache
 from ..limits.nonblocking import before_long_work
 from ..limits.open_files import CachedFile, CachedHandle
 from ..limits.scan_resistant_cache import ScanResistantCache
+from ..limits.shared_budget import SharedBudget
 from ..model.block_merge import slice_column
 from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array, StringValues
 from ..model.byte_spans import Spans
@@ -50,8 +51,8 @@ if TYPE_CHECKING:
     import pyarrow.parquet as pq
 
 CACHE_BYTES_MAX = 96 << 20
-# The LRU cache takes two thirds of the capacity, but no more than this or a quarter of it, whichever is larger.
-RECENT_BYTES_MAX = 64 << 20
+# The weights in the shared budget. A node adds its three caches of batches and packs, with a weight of 1 each.
+COLUMNS_WEIGHT, DERIVED_WEIGHT, RECENT_WEIGHT = 5, 8, 4
 # The footers that were parsed last stay even if the cache has no room, or a scan would parse one for each of its reads.
 KEPT_FOOTER_COUNT = 4
 # The estimated memory of a cache entry without its data.
@@ -77,13 +78,21 @@ _IDS = count()
 
 
 class DecodedCache:
-    """The caches of decoded run data: `columns` for entire columns of row groups, and `recent` for everything else."""
+    """The caches of decoded data.
+
+    `columns` has entire columns of row groups, `derived` what takes a scan of whole records, and `recent` the rest.
+    The size and the capacity include the other caches that are added to `budget`.
+    """
 
     def __init__(self, bytes_max: int = CACHE_BYTES_MAX) -> None:
         self.configured_bytes_max = bytes_max
-        recent_bytes = min(max(RECENT_BYTES_MAX, bytes_max // 4), bytes_max * 2 // 3)
-        self.recent = BytesCache[ColumnKey, object](recent_bytes)
-        self.columns = ScanResistantCache[ColumnKey, Column | StringValues](bytes_max - recent_bytes)
+        self.recent = BytesCache[ColumnKey, object](bytes_max)
+        self.columns = ScanResistantCache[ColumnKey, Column | StringValues](bytes_max)
+        self.derived = ScanResistantCache[tuple[Hashable, ...], object](bytes_max)
+        self.budget = SharedBudget(bytes_max)
+        self.budget.add(self.recent, RECENT_WEIGHT)
+        self.budget.add(self.columns, COLUMNS_WEIGHT)
+        self.budget.add(self.derived, DERIVED_WEIGHT)
         self.last_footers: deque[RunMetadata] = deque(maxlen=KEPT_FOOTER_COUNT)
         self._released: deque[int] = deque()
         self._lock = Lock()
@@ -91,13 +100,12 @@ class DecodedCache:
     @property
     def size_bytes(self) -> int:
         self.remove_released()
-        return self.recent.size_bytes + self.columns.size_bytes
+        return self.budget.size_bytes
 
     def resize(self, share: float) -> None:
         """Set the capacity to a fraction of the configured size, and evict any excess immediately."""
         self.remove_released()
-        self.recent.resize(share)
-        self.columns.resize(share)
+        self.budget.limit(int(share * self.configured_bytes_max))
 
     def register(self, owner: object) -> int:
         """Return the id that begins the keys of an owner's entries, which are removed when the owner is collected."""
@@ -114,8 +122,8 @@ class DecodedCache:
             return
         with self._lock:
             run_ids = {self._released.popleft() for _ in range(len(self._released))}
-        self.recent.remove_if(lambda key: key[0] in run_ids)
-        self.columns.remove_if(lambda key: key[0] in run_ids)
+        for cache in (self.recent, self.columns, self.derived):
+            cache.remove_if(lambda key: key[0] in run_ids)
 
 
 class RunBlock(Block):
@@ -313,7 +321,7 @@ class RunColumns:
             before_long_work()
             chunk = self.metadata.dictionary_pages.read_chunk(0, name)
             has_overflow = self._has_overflow[name] = (
-                chunk is not None and not chunk.is_coded and chunk.dictionary_page.value_count >= OVERFLOW_STRINGS_MIN
+                chunk is not None and not chunk.is_coded and chunk.entry_count >= OVERFLOW_STRINGS_MIN
             )
         return has_overflow or name in self._unshared
 

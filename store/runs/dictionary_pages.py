@@ -11,9 +11,8 @@ not built.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -23,63 +22,44 @@ from ..errors import DamagedRunError
 from ..model.blocks import BoolArray, Int32Array
 from ..model.byte_spans import Spans
 from ..model.dictionaries import StringTable, encode_spans
-from .parquet_pages import (
-    DATA_PAGE,
-    DECODE_ERRORS,
-    PAGE_MAX,
-    PLAIN,
-    Plain,
-    decompress_pages,
-    parse_header,
-    split_levels,
-)
+from .parquet_pages import CODES, DECODE_ERRORS, ENTRIES, PLAIN, Chunk, read_chunk, split_levels
 from .parquet_schema import get_parquet_schema
 
 if TYPE_CHECKING:
     import pyarrow.parquet as pq
 
-DICTIONARY_PAGE: Final = 2
-RLE_DICTIONARY: Final = 8
-# The header field that describes each supported kind of page.
-DETAIL_FIELDS: Final = {DICTIONARY_PAGE: 7, DATA_PAGE: 5}
-
-
-class _PackedPage(NamedTuple):
-    value_count: int
-    plain_bytes: int
-    packed: memoryview
-    is_coded: bool
-
 
 @dataclass(frozen=True, slots=True)
 class DictionaryChunk:
-    """The compressed pages of one column in one row group. Its methods raise DamagedRunError."""
+    """A dictionary page and `coded_count` pages of codes, then any PLAIN pages. The methods raise DamagedRunError."""
 
-    name: str
+    chunk: Chunk
     is_text: bool
-    has_levels: bool
-    dictionary_page: _PackedPage
-    data_pages: Sequence[_PackedPage]
+    coded_count: int
+
+    @property
+    def entry_count(self) -> int:
+        return self.chunk.pages[0].end
 
     @property
     def text_bytes(self) -> int:
         """An upper bound on the size of the strings."""
-        return sum(page.plain_bytes for page in (self.dictionary_page, *self.data_pages) if not page.is_coded)
+        return sum([page.plain_bytes for page in self.chunk.pages if page.encoding != CODES])
 
     @property
     def is_coded(self) -> bool:
         """Whether the dictionary page has all values."""
-        return all(page.is_coded for page in self.data_pages)
+        return 1 + self.coded_count == len(self.chunk.pages)
 
     def read_strings(self, strings: StringTable) -> Int32Array:
         """Add the dictionary page of a string or key column to a table, and return the codes that it gets there."""
-        return self._add_plain(strings, self._read_dictionary(), self.dictionary_page.value_count)
+        return self._add_plain(strings, self.chunk.decompress(self.chunk.pages[:1]), self.entry_count)
 
     def read_integers(self) -> Int32Array:
         """Decode the dictionary of an int32 column."""
-        plain = self._read_dictionary()
-        if len(plain) != 4 * self.dictionary_page.value_count:
-            raise DamagedRunError(f"Cannot decode the dictionary of column {self.name}.")
+        plain = self.chunk.decompress(self.chunk.pages[:1])
+        if len(plain) != 4 * self.entry_count:
+            raise DamagedRunError(f"Cannot decode the dictionary of column {self.chunk.name}.")
         return np.frombuffer(plain, "<i4").astype(np.int32)
 
     def read_rows(self, table: Int32Array, strings: StringTable | None = None) -> tuple[Int32Array, BoolArray | None]:
@@ -87,52 +67,34 @@ class DictionaryChunk:
 
         The strings of pages without codes are added to `strings`.
         """
-        assert kernel.compiled is not None, "pages are decoded only with the C extension"
-        values = np.empty(sum(page.value_count for page in self.data_pages), np.int32)
-        mask: BoolArray | None = None
-        row = 0
-        try:
-            for page, plain in zip(self.data_pages, self._decompress_rows(), strict=True):
-                count = page.value_count
-                is_null, codes = split_levels(plain, count, has_levels=self.has_levels)
-                rows = values[row : row + count]
-                present = rows if is_null is None else np.empty(count - np.count_nonzero(is_null), np.int32)
-                if not page.is_coded:
-                    assert strings is not None, "only strings have pages without codes"
-                    present[:] = self._add_plain(strings, codes.data, len(present))
-                elif not kernel.compiled.dictionary_codes(codes.data, table, present):
-                    raise DamagedRunError(f"A page of column {self.name} does not contain {len(present)} valid codes.")
-                if is_null is not None:
-                    rows[is_null], rows[~is_null] = 0, present
-                    mask = np.zeros(len(values), np.bool_) if mask is None else mask
-                    mask[row : row + count] = is_null
-                row += count
-        except DECODE_ERRORS as error:
-            raise DamagedRunError(f"Cannot decode a page of column {self.name}: {error}") from error
-        return values, mask
-
-    def _decompress_rows(self) -> Iterator[Plain]:
-        """Yield the data pages. Those with codes are small, and cost less if they are decompressed together."""
-        coded = [page for page in self.data_pages if page.is_coded]
-        plain, at = decompress_pages([page.packed for page in coded], sum(page.plain_bytes for page in coded)), 0
-        for page in self.data_pages:
-            if page.is_coded:
-                yield plain[at : (at := at + page.plain_bytes)]
+        chunk, coded = self.chunk, self.chunk.pages[1 : 1 + self.coded_count]
+        values = np.empty(chunk.pages[-1].end, np.int32)
+        is_null = chunk.decode(coded, values[: coded[-1].end], table) if coded else None
+        if self.is_coded:
+            return values, is_null
+        assert strings is not None, "only strings have pages without codes"
+        mask = np.zeros(len(values), np.bool_)
+        if is_null is not None:
+            mask[: len(is_null)] = is_null
+        for page in chunk.pages[1 + self.coded_count :]:
+            rows, plain = values[page.first : page.end], np.frombuffer(chunk.decompress([page]), np.uint8)
+            try:
+                is_null, plain = split_levels(plain, len(rows), has_levels=chunk.has_levels)
+            except DECODE_ERRORS as error:
+                raise DamagedRunError(f"Cannot decode a page of column {chunk.name}: {error}") from error
+            if is_null is None:
+                rows[:] = self._add_plain(strings, plain.data, len(rows))
             else:
-                yield decompress_pages([page.packed], page.plain_bytes)
+                mask[page.first : page.end], rows[is_null] = is_null, 0
+                rows[~is_null] = self._add_plain(strings, plain.data, len(rows) - int(is_null.sum()))
+        return values, mask if mask.any() else None
 
     def _add_plain(self, strings: StringTable, plain: memoryview, count: int) -> Int32Array:
         assert kernel.compiled is not None, "pages are decoded only with the C extension"
         starts, ends = np.empty((2, count), np.int64)
         if not kernel.compiled.plain_spans(plain, starts, ends):
-            raise DamagedRunError(f"A page of column {self.name} does not contain {count} strings.")
+            raise DamagedRunError(f"A page of column {self.chunk.name} does not contain {count} strings.")
         return encode_spans(strings, [Spans(plain, starts, ends)]).values.view(np.int32)
-
-    def _read_dictionary(self) -> memoryview:
-        try:
-            return decompress_pages([self.dictionary_page.packed], self.dictionary_page.plain_bytes).data
-        except DECODE_ERRORS as error:
-            raise DamagedRunError(f"Cannot decode the dictionary of column {self.name}: {error}") from error
 
 
 class DictionaryPageReader:
@@ -162,37 +124,10 @@ class DictionaryPageReader:
             return None
         at, is_text, has_levels = self._columns[name]
         known = self._metadata.row_group(group).column(at)
-        start, size = known.dictionary_page_offset, known.total_compressed_size
-        if known.compression != "ZSTD" or start is None or not 0 < size <= PAGE_MAX:
+        chunk = read_chunk(self._file, known, name, has_levels=has_levels) if known.has_dictionary_page else None
+        if chunk is None or len(chunk.pages) < 2:
             return None
-        try:
-            pages = _list_pages(self._file.read(start, size))
-        except OSError as error:
-            raise DamagedRunError(f"Cannot read a page from disk: {error}") from error
-        if pages is None or not (is_text or all(page.is_coded for page in pages[1:])):
-            return None
-        rows = sum(page.value_count for page in pages[1:])
-        if not pages or rows != known.num_values:
-            raise DamagedRunError(
-                f"Column {name} has {rows} values in row group {group}, but the footer says {known.num_values}."
-            )
-        return DictionaryChunk(name, is_text, has_levels, pages[0], pages[1:])
-
-
-def _list_pages(chunk: bytes) -> list[_PackedPage] | None:
-    """List a chunk's dictionary page and its data pages, or return None if a page is of another kind."""
-    pages: list[_PackedPage] = []
-    at = 0
-    while at < len(chunk):
-        head, at = parse_header(chunk, at)
-        kind = DATA_PAGE if pages else DICTIONARY_PAGE
-        details, encodings = head.get(DETAIL_FIELDS[kind]), (PLAIN, RLE_DICTIONARY) if pages else (PLAIN,)
-        if head.get(1) != kind or not isinstance(details, dict) or details.get(2) not in encodings:
-            return None
-        found = details.get(1), head.get(2), head.get(3)
-        sizes = [one for one in found if isinstance(one, int) and 0 <= one <= PAGE_MAX]
-        if len(sizes) < len(found):
-            return None
-        pages.append(_PackedPage(sizes[0], sizes[1], memoryview(chunk)[at : at + sizes[2]], details.get(2) != PLAIN))
-        at += sizes[2]
-    return pages
+        encodings = [page.encoding for page in chunk.pages]
+        coded_count, plain_count = encodings.count(CODES), encodings.count(PLAIN) if is_text else 0
+        is_supported = encodings == [ENTRIES, *[CODES] * coded_count, *[PLAIN] * plain_count]
+        return DictionaryChunk(chunk, is_text, coded_count) if is_supported else None

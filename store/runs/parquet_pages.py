@@ -13,14 +13,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-import cramjam
 import numpy as np
+from numpy.typing import NDArray
 
 from .. import kernel
 from ..closed_files import ClosedFile
 from ..encoding.varints import read_unsigned_varint, read_varint
 from ..errors import CorruptBatchError, DamagedRunError
-from ..model.blocks import BoolArray, Column, Int64Array
+from ..model.blocks import BoolArray, Column, Int32Array
 from .parquet_schema import get_parquet_schema
 from .timestamp_units import US_PER_MS, microsecond_columns
 
@@ -29,10 +29,11 @@ if TYPE_CHECKING:
 
 PAGE_MAX: Final = 1 << 26
 """The limit on both the number of values and the number of bytes in a page."""
-DATA_PAGE: Final = 0
-PLAIN, DELTAS = 0, 5
+DATA_PAGE, DICTIONARY_PAGE = 0, 2
+PLAIN, ENTRIES, DELTAS, CODES = 0, 2, 5, 8
+"""Parquet's encodings. ENTRIES stands for a PLAIN dictionary page."""
 TYPES: Final = frozenset(("INT64", "DOUBLE"))
-DECODE_ERRORS: Final = (cramjam.DecompressionError, CorruptBatchError, IndexError, ValueError)
+DECODE_ERRORS: Final = (OSError, CorruptBatchError, IndexError, ValueError)
 
 
 Plain = np.ndarray[tuple[int], np.dtype[np.uint8]]
@@ -42,16 +43,76 @@ Field = int | bytes | dict[int, "Field"]
 class DataPage(NamedTuple):
     """A data page: its rows [first, end) in the row group, its location in the file, and its maximum if known.
 
-    `greatest` is meaningful only for integer columns.
+    `greatest` is meaningful only for integer columns. A dictionary page has `end - first` entries.
     """
 
     first: int
     end: int
-    has_deltas: bool
+    encoding: int
     start: int
     packed_bytes: int
     plain_bytes: int
     greatest: int | None
+
+
+class Chunk(NamedTuple):
+    """Compressed pages of a column, whose `data` is at `start` in the file. The methods raise DamagedRunError."""
+
+    name: str
+    has_levels: bool
+    start: int
+    data: memoryview
+    pages: list[DataPage]
+
+    def decompress(self, pages: Sequence[DataPage]) -> memoryview:
+        """Decompress pages into one buffer. Concatenated zstd frames form one stream, which saves setup costs."""
+        import pyarrow as pa
+
+        packed = [self.data[(at := page.start - self.start) : at + page.packed_bytes] for page in pages]
+        size = sum([page.plain_bytes for page in pages])
+        try:
+            # Arrow checks the size, and needs no buffer of its own, unlike cramjam.
+            return memoryview(pa.Codec("zstd").decompress(b"".join(packed), size, asbytes=True))
+        except DECODE_ERRORS as error:
+            raise DamagedRunError(f"Cannot decode a page of column {self.name}: {error}") from error
+
+    def decode(
+        self,
+        pages: list[DataPage],
+        values: NDArray[np.generic],
+        table: Int32Array | None = None,
+        *,
+        has_microseconds: bool = False,
+    ) -> BoolArray | None:
+        """Fill `values` with the pages' numbers, or with `table[code]`. Return the null mask if there are nulls."""
+        assert kernel.compiled is not None, "pages are decoded only with the C extension"
+        is_null, plain = np.empty(len(values), np.bool_) if self.has_levels else None, self.decompress(pages)
+        if (null_count := kernel.compiled.decode_pages(plain, pages, table, has_microseconds, values, is_null)) < 0:
+            raise DamagedRunError(f"Cannot decode a page of column {self.name}: it does not match its header.")
+        return is_null if null_count else None
+
+
+def read_chunk(file: ClosedFile, known: pq.ColumnChunkMetaData, name: str, *, has_levels: bool) -> Chunk | None:
+    """Read a column chunk and list its pages, or return None if Arrow must read it. Raises DamagedRunError."""
+    start, size = known.dictionary_page_offset or known.data_page_offset, known.total_compressed_size
+    if kernel.compiled is None or known.compression != "ZSTD" or not 0 < size <= PAGE_MAX:
+        return None
+    data = _read_bytes(file, start, size)
+    found = kernel.compiled.pages(data, start)
+    if not (pages := [*(list_pages(data, start) if found is None else map(DataPage._make, found))]):
+        return None
+    if pages[-1].end != known.num_values or len(data) != size:
+        raise DamagedRunError(
+            f"A chunk of column {name} has {pages[-1].end} values, but the footer says {known.num_values}."
+        )
+    return Chunk(name, has_levels, start, memoryview(data), pages)
+
+
+def _read_bytes(file: ClosedFile, start: int, count: int) -> bytes:
+    try:
+        return file.read(start, count)
+    except OSError as error:
+        raise DamagedRunError(f"Cannot read a page from disk: {error}") from error
 
 
 class NumericPageReader:
@@ -63,73 +124,38 @@ class NumericPageReader:
         self._in_microseconds = microsecond_columns(metadata)
         schema = get_parquet_schema(metadata)
         self._columns = {
-            column.path: (at, column.physical_type == "DOUBLE", column.max_definition_level)
+            column.path: (at, column.physical_type == "DOUBLE", column.max_definition_level > 0)
             for at in range(metadata.num_columns)
             if (column := schema.column(at)).physical_type in TYPES and column.max_repetition_level == 0
         }
 
     def pages(self, group: int, name: str) -> Sequence[DataPage]:
         """List a column chunk's pages in order, or none if Arrow must read it. Raises DamagedRunError."""
-        pages = self._chunk(group, name)[1]
+        pages = () if (chunk := self._read_chunk(group, name)) is None else chunk.pages
         if name not in self._in_microseconds:
             return pages
         return [one if one.greatest is None else DataPage(*one[:-1], one.greatest // US_PER_MS) for one in pages]
 
     def read(self, name: str, page: DataPage) -> Column:
         """Read and decode one page of a column. Raises DamagedRunError."""
-        return self._decode(name, self._bytes_at(page.start, page.packed_bytes), [page])
+        data = memoryview(_read_bytes(self._file, page.start, page.packed_bytes))
+        return self._decode(Chunk(name, self._columns[name][2], page.start, data, [page]))
 
     def read_all(self, group: int, name: str) -> Column | None:
         """Decode an entire column chunk, or return None if Arrow must read it. Raises DamagedRunError."""
-        chunk, pages = self._chunk(group, name)
-        return self._decode(name, chunk, pages) if pages else None
+        return None if (chunk := self._read_chunk(group, name)) is None else self._decode(chunk)
 
-    def _chunk(self, group: int, name: str) -> tuple[bytes, Sequence[DataPage]]:
-        """Read a column chunk's bytes and list its pages. The list is empty if the chunk is not supported."""
-        if kernel.compiled is None or name not in self._columns:
-            return b"", ()
-        known = self._metadata.row_group(group).column(self._columns[name][0])
-        start, size = known.data_page_offset, known.total_compressed_size
-        if known.compression != "ZSTD" or known.has_dictionary_page or not 0 < size <= PAGE_MAX:
-            return b"", ()
-        chunk = self._bytes_at(start, size)
-        found = kernel.compiled.pages(chunk, start)
-        pages = list_pages(chunk, start) if found is None else [DataPage(*page) for page in found]
-        rows = pages[-1].end if pages else 0
-        if pages and (rows != known.num_values or len(chunk) != size):
-            raise DamagedRunError(
-                f"Column {name} has {rows} values in row group {group}, but the footer says {known.num_values}."
-            )
-        return chunk, pages
+    def _read_chunk(self, group: int, name: str) -> Chunk | None:
+        if name not in self._columns:
+            return None
+        at, _, has_levels = self._columns[name]
+        known = self._metadata.row_group(group).column(at)
+        return None if known.has_dictionary_page else read_chunk(self._file, known, name, has_levels=has_levels)
 
-    def _decode(self, name: str, data: bytes, pages: Sequence[DataPage]) -> Column:
-        """Decode consecutive pages into one column. `data` must end with the last page."""
-        _, is_double, level = self._columns[name]
-        start, first = pages[-1].start + pages[-1].packed_bytes - len(data), pages[0].first
-        packed = [memoryview(data)[page.start - start :][: page.packed_bytes] for page in pages]
-        values, nulls, at = np.empty(pages[-1].end - first, np.int64), list[tuple[slice, BoolArray]](), 0
-        try:
-            plain = decompress_pages(packed, sum(page.plain_bytes for page in pages))
-            for page in pages:
-                rows = slice(page.first - first, page.end - first)
-                is_null = _read_page(plain[at : at + page.plain_bytes], page.has_deltas, level > 0, values[rows])
-                if is_null is not None:
-                    nulls.append((rows, is_null))
-                at += page.plain_bytes
-        except DECODE_ERRORS as error:
-            raise DamagedRunError(f"Cannot decode a page of column {name}: {error}") from error
-        if name in self._in_microseconds:
-            values //= US_PER_MS
-        mask = np.zeros(len(values) if nulls else 0, np.bool_)
-        for rows, is_null in nulls:
-            mask[rows] = is_null
-        return Column(values.view(np.float64) if is_double else values, mask if nulls else None)
-
-    def _bytes_at(self, start: int, count: int) -> bytes:
-        try:
-            return self._file.read(start, count)
-        except OSError as error:
-            raise DamagedRunError(f"Cannot read a page from disk: {error}") from error
+    def _decode(self, chunk: Chunk) -> Column:
+        values = np.empty(chunk.pages[-1].end - chunk.pages[0].first, np.int64)
+        is_null = chunk.decode(chunk.pages, values, has_microseconds=chunk.name in self._in_microseconds)
+        return Column(values.view(np.float64) if self._columns[chunk.name][1] else values, is_null)
 
 
 def list_pages(chunk: bytes, start: int) -> Sequence[DataPage]:
@@ -140,17 +166,18 @@ def list_pages(chunk: bytes, start: int) -> Sequence[DataPage]:
     found, at, rows = list[DataPage](), 0, 0
     while at < len(chunk):
         head, at = parse_header(chunk, at)
-        kind, plain_bytes, packed_bytes, data = (head.get(number) for number in (1, 2, 3, 5))
+        kind, plain_bytes, packed_bytes = (head.get(number) for number in (1, 2, 3))
+        data = head.get(5 if kind == DATA_PAGE else 7)
         count, encoding = (data.get(1), data.get(2)) if isinstance(data, dict) else (None, None)
-        if kind != DATA_PAGE or encoding not in {PLAIN, DELTAS}:
+        if (kind, encoding) == (DICTIONARY_PAGE, PLAIN):
+            encoding = ENTRIES
+        elif kind != DATA_PAGE or not isinstance(encoding, int) or encoding not in {PLAIN, DELTAS, CODES}:
             return ()
         sizes = [one for one in (count, packed_bytes, plain_bytes) if isinstance(one, int) and 0 <= one <= PAGE_MAX]
-        if len(sizes) < 3 or not isinstance(data, dict):
+        if len(sizes) < 3:
             raise DamagedRunError(f"The page at byte {start + at} has an invalid header.")
-        found.append(
-            DataPage(rows, rows + sizes[0], encoding == DELTAS, start + at, sizes[1], sizes[2], _greatest(data))
-        )
-        rows, at = rows + sizes[0], at + sizes[1]
+        found.append(DataPage(rows, rows + sizes[0], encoding, start + at, sizes[1], sizes[2], _greatest(head.get(5))))
+        rows, at = rows + (0 if encoding == ENTRIES else sizes[0]), at + sizes[1]
     if at != len(chunk):
         raise DamagedRunError(
             f"The pages end at byte {start + at}, but their column chunk ends at byte {start + len(chunk)}."
@@ -158,18 +185,10 @@ def list_pages(chunk: bytes, start: int) -> Sequence[DataPage]:
     return found
 
 
-def _greatest(data: dict[int, Field]) -> int | None:
-    statistics = data.get(5)
+def _greatest(data: Field | None) -> int | None:
+    statistics = data.get(5) if isinstance(data, dict) else None
     stored = statistics.get(5) if isinstance(statistics, dict) else None
-    return int.from_bytes(stored, "little", signed=True) if isinstance(stored, bytes) else None
-
-
-def decompress_pages(packed: Sequence[memoryview], size: int) -> Plain:
-    """Decompress pages into one array. Concatenated zstd frames form one stream, which saves setup costs."""
-    plain = np.empty(size, np.uint8)
-    if (found := cramjam.zstd.decompress_into(b"".join(packed), plain.data)) != size:
-        raise ValueError(f"it decompresses to {found} bytes instead of {size}")
-    return plain
+    return int.from_bytes(stored, "little", signed=True) if isinstance(stored, bytes) and len(stored) == 8 else None
 
 
 def split_levels(plain: Plain, count: int, *, has_levels: bool) -> tuple[BoolArray | None, Plain]:
@@ -178,31 +197,6 @@ def split_levels(plain: Plain, count: int, *, has_levels: bool) -> tuple[BoolArr
         return None, plain
     levels_end = 4 + int.from_bytes(plain.data[:4], "little")
     return _nulls(plain[4:levels_end].tobytes(), count), plain[levels_end:]
-
-
-def _read_page(plain: Plain, has_deltas: bool, has_levels: bool, values: Int64Array) -> BoolArray | None:
-    """Decode a decompressed page into `values`, with 0 for nulls. Return the null mask, or None if not needed."""
-    is_null, plain = split_levels(plain, len(values), has_levels=has_levels)
-    if is_null is None:
-        _read_values(plain, has_deltas, values)
-        return None
-    present = np.empty(len(values) - int(is_null.sum()), np.int64)
-    _read_values(plain, has_deltas, present)
-    values[is_null] = 0
-    values[~is_null] = present
-    return is_null
-
-
-def _read_values(plain: Plain, has_deltas: bool, values: Int64Array) -> None:
-    """Decode a page's non-null values into `values`. Doubles are copied as their raw bits."""
-    assert kernel.compiled is not None, "pages are decoded only with the C extension"
-    if has_deltas:
-        if not kernel.compiled.deltas(plain.data, values):
-            raise ValueError(f"it does not contain {len(values)} delta-encoded values")
-    elif len(plain) != 8 * len(values):
-        raise ValueError(f"it has {len(plain)} bytes for {len(values)} numbers")
-    else:
-        values[:] = plain.view("<i8")
 
 
 def _nulls(levels: bytes, count: int) -> BoolArray | None:

@@ -27,6 +27,7 @@ from .parquet_pages import (
     DECODE_ERRORS,
     PAGE_MAX,
     PLAIN,
+    Chunk,
     DataPage,
     parse_header,
     split_levels,
@@ -70,7 +71,7 @@ class ValuePageReader:
             sizes = [one for one in (details.get(1), head.get(3), head.get(2)) if isinstance(one, int)]
             if len(sizes) < 3 or not 0 < min(sizes) <= max(sizes) <= PAGE_MAX:
                 return ()
-            pages.append(DataPage(row, row + sizes[0], False, at + header_bytes, sizes[1], sizes[2], None))
+            pages.append(DataPage(row, row + sizes[0], PLAIN, at + header_bytes, sizes[1], sizes[2], None))
             row, at = row + sizes[0], at + header_bytes + sizes[1]
         if (row, at) != (chunk.num_values, end):
             raise DamagedRunError(
@@ -82,14 +83,11 @@ class ValuePageReader:
     def read(self, page: DataPage) -> Spans:
         assert kernel.compiled is not None, "pages are decoded only with the C extension"
         before_long_work()
-        import pyarrow as pa
-
         packed, count = memoryview(self._read_bytes(page.start, page.packed_bytes)), page.end - page.first
+        whole = np.frombuffer(Chunk(VALUE, True, page.start, packed, [page]).decompress([page]), np.uint8)
         try:
-            # Arrow checks the size too, and is faster than `decompress_pages` for a large page.
-            whole = np.frombuffer(memoryview(pa.Codec("zstd").decompress(packed, page.plain_bytes)), np.uint8)
             is_null, plain = split_levels(whole, count, has_levels=True)
-        except (OSError, *DECODE_ERRORS) as error:
+        except DECODE_ERRORS as error:
             raise DamagedRunError(f"Cannot decode a page of column {VALUE}: {error}") from error
         present = np.empty((2, count - (0 if is_null is None else np.count_nonzero(is_null))), np.int64)
         if not kernel.compiled.plain_spans(plain.data, *present):

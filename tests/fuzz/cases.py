@@ -35,7 +35,7 @@ from tests.fuzz.sealing import sealing_differences
 from tests.fuzz.string_tables import table_differences
 from tests.support.damage import INTERESTING, damaged
 from tests.support.kernel import plan_member
-from tests.support.packed_deltas import packed, page_header
+from tests.support.packed_deltas import decode_page, packed, page_header
 
 SCHEMA = Schema.of({
     "l": "long", "d": "double", "s": "string", "b": "boolean", "t": "timestamp", "lo.ng": "string", "m": "long",
@@ -271,10 +271,10 @@ def _column_differences(rng: random.Random, compiled: ModuleType) -> Iterator[st
     values = [_number(rng) for _ in range(rng.randint(1, 400))]
     found = np.empty(len(values), np.int64)
     data = packed(values, part_count=rng.choice((1, 2, 4)))
-    if not compiled.deltas(_copy_exact(data), found) or found.tolist() != values:
+    if not decode_page(compiled, _copy_exact(data), found) or found.tolist() != values:
         yield f"deltas {data.hex()}: {found.tolist()}"
     for _ in range(10):
-        compiled.deltas(_copy_exact(damaged(rng, data, 0)), np.empty(rng.choice((0, 1, len(values))), np.int64))
+        decode_page(compiled, _copy_exact(damaged(rng, data, 0)), np.empty(rng.choice((0, 1, len(values))), np.int64))
     page = page_header(len(values), len(data), rng.choice((None, values[0]))) + data
     for one in (page * 3, *(damaged(rng, page * 3, 0) for _ in range(10))):
         pages = compiled.pages(_copy_exact(one), 0)

@@ -46,3 +46,9 @@ def _signed(value: int) -> bytes:
 def _varint(value: int) -> bytes:
     groups = [value >> 7 * index & 0x7F for index in range(max(1, -(-value.bit_length() // 7)))]
     return bytes([*(group | 0x80 for group in groups[:-1]), groups[-1]])
+
+
+def decode_page(compiled, data, values, table=None, is_null=None) -> bool:
+    """Fill `values` from one page of deltas, or of codes if there is a table. Return whether the page is valid."""
+    page = 0, len(values), 5 if table is None else 8, 0, 0, len(data), None
+    return compiled.decode_pages(data, [page], table, False, values, is_null) >= 0

@@ -39,13 +39,10 @@ from sharding.maintenance.scrub import ScrubSettings
 from sharding.node import Node, NodeParts
 from sharding.packs.packer import PackingSettings
 from sharding.shards.decompression_budget import DecompressionBudget
-from sharding.shards.partition_log import DECODED_BYTES_MAX
 from sharding.shards.shard import ShardSettings
 from sharding.streams.runs.sealer import SealingSettings
 from sharding.streams.time_services import TimeSettings
 from store.decoding.schema_cache import SchemaCache
-from store.packs.directory import CACHE_BYTES_MAX as PACK_CACHE_BYTES_MAX
-from store.runs.columns import CACHE_BYTES_MAX as RUN_CACHE_BYTES_MIN
 
 from ..config.cgroups import find_cpu_limit
 from ..config.memory import inflation_bytes_max
@@ -281,13 +278,11 @@ def _make_time_settings(settings: Settings, environment: Environment, built_in: 
         registered = SchemaCache(folder)
     except OSError as error:
         raise DataDirectoryError(str(error)) from error
-    # The caches of decoded run data get the part of the budget that the others leave.
-    left_bytes = compute_cache_budget(settings.memory_bytes_max) - DECODED_BYTES_MAX - PACK_CACHE_BYTES_MAX
     return environment.configure(
         TimeSettings,
         sealing=environment.configure(SealingSettings, topics_folder=Path(environment.directory.path, "topics")),
         threads=settings.query_threads,
-        cache_bytes=max(RUN_CACHE_BYTES_MIN, left_bytes),
+        cache_bytes=compute_cache_budget(settings.memory_bytes_max),
         registry=registry,
         built_in=built_in,
         registered=registered,

@@ -1,6 +1,7 @@
 """The Parquet page reader, which decodes pages written by Arrow without using Arrow."""
 
 import random
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import numpy as np
@@ -17,7 +18,7 @@ from store.runs.format import arrow_to_column
 from store.runs.parquet_pages import NumericPageReader, list_pages
 from tests.support.damage import damaged
 from tests.support.kernel import built_kernel
-from tests.support.packed_deltas import packed
+from tests.support.packed_deltas import decode_page, packed
 
 longs = st.integers(-(2**63), 2**63 - 1)
 near = st.integers(-5, 300)
@@ -133,9 +134,9 @@ def test_python_and_the_kernel_find_the_same_pages(tmp_path: Path, name: str) ->
 @given(st.lists(longs | near, max_size=300), st.sampled_from([(128, 4), (128, 1), (256, 2), (1024, 32)]))
 def test_delta_encoding_is_read_with_any_block_size(values: list[int], sizes: tuple[int, int]) -> None:
     found = np.empty(len(values), np.int64)
-    assert built_kernel().deltas(packed(values, block=sizes[0], part_count=sizes[1]), found)
+    assert decode_page(built_kernel(), packed(values, block=sizes[0], part_count=sizes[1]), found)
     assert found.tolist() == values
-    assert not built_kernel().deltas(packed(values), np.empty(len(values) + 1, np.int64))
+    assert not decode_page(built_kernel(), packed(values), np.empty(len(values) + 1, np.int64))
 
 
 def test_a_read_error_is_reported_as_damage(tmp_path: Path) -> None:
@@ -145,3 +146,17 @@ def test_a_read_error_is_reported_as_damage(tmp_path: Path) -> None:
     next(tmp_path.iterdir()).unlink()
     with pytest.raises(DamagedRunError, match="from disk"):
         pages.read("n", page)
+
+
+def test_deltas_of_every_width_are_read_as_written(tmp_path: Path) -> None:
+    rng = random.Random(1)
+    columns = {f"n{bits}": pa.array([rng.getrandbits(bits) for _ in range(333)]) for bits in range(64)}
+    pages, _, _ = open_pages(write_parquet(tmp_path, columns))
+    assert {name: pa.array(pages.read_all(0, name).values) for name in columns} == columns
+
+
+def test_threads_decode_chunks_at_the_same_time(tmp_path: Path) -> None:
+    values = np.random.default_rng(1).integers(0, 9_999, 50_000) / 4
+    pages, _, _ = open_pages(write_parquet(tmp_path, {"d": pa.array(values)}, max_rows_per_page=8_192))
+    with ThreadPoolExecutor(4) as pool:
+        assert all(pool.map(lambda _: np.array_equal(pages.read_all(0, "d").values, values), range(100)))

@@ -39,13 +39,13 @@ async def test_a_repeated_query_hits_the_cache_until_its_run_is_dropped(tmp_path
         assert read("hits") >= hits + 3
 
         # The footer of the other run stays.
-        cached_bytes = served.services.caches[0].size_bytes - read("bytes")
+        cached_bytes = served.services.caches.size_bytes - read("bytes")
         await served.node.shard_access.drop_runs(topic.topic_id, 1)
         await served.until(lambda: len(history.splits) == 1, what="the run has expired")
 
         def is_released():
             gc.collect()
             # The memory budget measures the caches like this.
-            return served.services.caches[0].size_bytes < cached_bytes and read("bytes") == 0
+            return served.services.caches.size_bytes < cached_bytes and read("bytes") == 0
 
         await served.until(is_released, what="the cache is empty")
