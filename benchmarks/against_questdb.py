@@ -18,6 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from random import Random
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
@@ -109,7 +110,10 @@ class Comparison:
 
     def load_questdb(self) -> None:
         workload, end = self._workload, time.monotonic() + DEADLINE_S
-        columns = ", ".join(f"{name} {QUESTDB_TYPES[kind]}" for name, kind in workload.schema.items())
+        columns = ", ".join(
+            f"{name} {QUESTDB_TYPES[kind]}{' INDEX' * (name in workload.indexes)}"
+            for name, kind in workload.schema.items()
+        )
         self.query_questdb(f"CREATE TABLE {workload.table} ({columns}, ts timestamp) timestamp(ts) PARTITION BY HOUR")
         for chunk in workload.generate():
             self.write_questdb(chunk)
@@ -164,7 +168,13 @@ class Comparison:
 def load_ours(workload: Workload, node: NodeProcess, split_bytes: int) -> None:
     numbers = [name for name, kind in workload.schema.items() if kind != "string"]
     topic = {"name": workload.table, "partitions": 4, "schema": workload.schema, "aggregates": numbers}
-    node.post_json("/api/v1/topics", topic | {"configs": {"split.bytes": str(split_bytes)}})
+    node.post_json(
+        "/api/v1/topics", topic | {"indexes": workload.indexes, "configs": {"split.bytes": str(split_bytes)}}
+    )
+    produce(workload, node)
+
+
+def produce(workload: Workload, node: NodeProcess, after_chunk: Callable[[Producer], None] = lambda _: None) -> None:
     settings = {"enable.idempotence": True, "linger.ms": 20, "message.timeout.ms": DEADLINE_S * 1_000}
     producer = Producer({"bootstrap.servers": node.kafka, "log_level": 0, **settings})
     for chunk in workload.generate():
@@ -173,6 +183,7 @@ def load_ours(workload: Workload, node: NodeProcess, split_bytes: int) -> None:
             producer.produce(workload.table, value, key, timestamp=ms)
         while len(producer) > len(chunk):
             producer.poll(0.005)
+        after_chunk(producer)
     producer.flush(DEADLINE_S)
     (row,) = node.get_json(f"/api/v1/topics/{workload.table}/aggregate?agg=count")["rows"]
     if row["count"] != workload.count:
@@ -220,9 +231,9 @@ def _normalize(rows: Sequence[Row]) -> list[Row]:
     """Sort the rows, and remove the zeros at the end of times, of which the servers print different numbers."""
 
     def trim(value: object) -> object:
-        if not (isinstance(value, str) and value.endswith("Z")):
+        if not (isinstance(value, str) and value[10:11] == "T"):
             return value
-        seconds, _, fraction = value[:-1].partition(".")
+        seconds, _, fraction = value.removesuffix("Z").partition(".")
         return f"{seconds}.{fraction.rstrip('0')}"
 
     return sorted([trim(value) for value in row] for row in rows)
@@ -245,7 +256,7 @@ def measure_cpu_s(pid: int, work: Callable[[], None]) -> float:
 
 
 @contextmanager
-def report_peak_memory(node: NodeProcess, label: str) -> Iterator[None]:
+def report_peak_memory(node: NodeProcess, label: str) -> Iterator[list[float]]:
     """Print the highest memory use of the node's own process, and together with its child processes."""
     process, done, peaks = psutil.Process(node.pid), threading.Event(), [0.0, 0.0]
 
@@ -260,7 +271,7 @@ def report_peak_memory(node: NodeProcess, label: str) -> Iterator[None]:
     sampler = threading.Thread(target=sample_until_done)
     sampler.start()
     try:
-        yield
+        yield peaks
     finally:
         done.set()
         sampler.join()
@@ -300,6 +311,7 @@ def compare(
 OPTIONS = [
     option("--data", choices=WORKLOADS, default="trades"),
     option("--events", type=int, help="default: 5,000,000 trades, or three hours of hosts"),
+    option("--index", action="store_true", help="index the symbol or the host in both systems"),
     option("--states", choices=STATES, nargs="+", default=STATES),
     option("--runs", type=int, default=11, help="timed runs of each query"),
     option("--split-bytes", type=int, default=SPLIT_BYTES_MAX, help="the topic's split.bytes"),
@@ -310,6 +322,7 @@ OPTIONS = [
 def run(args: argparse.Namespace) -> None:
     make_workload, default_count = WORKLOADS[args.data]
     workload = make_workload(args.events or default_count)
+    workload = replace(workload, indexes=[workload.key] * args.index)
     with (
         start_node(memory_bytes_max=args.memory_bytes_max) as node,
         QuestDb(node.data.with_name("questdb")) as questdb,

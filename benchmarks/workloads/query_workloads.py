@@ -67,6 +67,7 @@ class Workload:
     length_ms: int
     generate: Callable[[], Iterator[pa.Table]]
     queries: Sequence[Query]
+    indexes: Sequence[str] = ()
 
     def draw_statements(self, query: Query, random: Random) -> tuple[str, str]:
         """Return a query in both dialects with a new time range and new hosts, so that no result can be reused."""
@@ -81,11 +82,11 @@ class Workload:
         return timesplit, questdb
 
 
-def make_trades(count: int, step_ms: int = TRADE_STEP_MS) -> Workload:
+def make_trades(count: int, step_ms: int = TRADE_STEP_MS, chunk_events: int = CHUNK_EVENTS) -> Workload:
     def generate() -> Iterator[pa.Table]:
         random, symbols = np.random.default_rng(1), pa.array([f"S{number}" for number in range(SYMBOL_COUNT)])
-        for first in range(0, count, CHUNK_EVENTS):
-            rows = np.arange(first, min(count, first + CHUNK_EVENTS))
+        for first in range(0, count, chunk_events):
+            rows = np.arange(first, min(count, first + chunk_events))
             yield pa.table(
                 {
                     "ts": START_MS + rows * step_ms - (rows % 20 == 19) * TRADE_DELAY_MS,

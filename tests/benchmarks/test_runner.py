@@ -43,6 +43,7 @@ TINY = [
     "line_protocol --points 1000 --rounds 1",
     "line_protocol --topics 2",
     "load_rate --rows 1000",
+    "long_history --runs 10 --queries 5",
     "materialized_views --events 30000 --rounds 1 --topics 2 --rate 100 --window-seconds 2 --seconds 3 --warmup 1",
     "memory_bound --seconds 1",
     "memory_bound --seconds 1 --container-mib 512",
@@ -78,6 +79,7 @@ TINY = [
     "sustained_ingest --mb-per-s 1 --seconds 6 --distinct 1000 --split-mib 1",
     "sync_idle --topics 2 --partitions 2 --rounds 1",
     "transactions --rf 1 --runs 1 --seconds 0.2",
+    "uncached_history --events 40000 --rounds 2",
     "workers --rounds 1 --seconds 1",
 ]
 # These tests also check the results.
