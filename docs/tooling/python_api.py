@@ -33,7 +33,7 @@ from sharding.api.streams import BlockingTransaction, PartitionEnd, RecoveryHold
 from sharding.api.sync import Destination, OutboundStatus, SyncCause, SyncProblem, SyncState, SyncStatus
 from sharding.api.topics import Topic
 from sharding.services.inserts import Buffered, Stored
-from store.inspection.proposal import Proposal, ProposedAttribute, ProposedTime
+from store.inspection.proposal import Proposal, ProposedAttribute, ProposedIndex, ProposedTime
 from timesplit.databases.asynchronous import DatabaseOpener
 
 PAGE = Path(__file__).parents[1] / "reference" / "python-api.md"
@@ -54,7 +54,7 @@ and `ArrowSource` and `ArrowSchema` are any table and schema that can be exporte
 # Classes that users receive but do not import. Those of the first two lists are shown with their fields.
 DATABASE_RESULTS = (
     *(Topic, Stored, Buffered, Flushed, Loss, SplitDescription),
-    *(Proposal, ProposedAttribute, ProposedTime),
+    *(Proposal, ProposedAttribute, ProposedIndex, ProposedTime),
     *(WatermarkDescription, PartitionEnd, BlockingTransaction, RecoveryHold),
     *(SyncStatus, OutboundStatus, Destination, SyncProblem, Gap),
 )

@@ -23,6 +23,7 @@ from store.query.arrow_results import PAYLOAD_COLUMNS, EventsStream
 from store.query.block_access import scan_unordered
 from store.query.planner import ScanPlan, intersect
 from store.query.prefetch import iter_prefetched
+from store.query.series_access import reads_series
 from store.runs.format import run_schema
 from store.runs.predicate_pushdown import Conditions
 from store.runs.reader import RunFile
@@ -99,6 +100,8 @@ class TopicTable:
     def restrict(self, span: TimeRange, conditions: Sequence[Filter]) -> None:
         """Allow the table to omit events outside a time range, and those that fail the conditions."""
         self.streamed.span, self.streamed.conditions = intersect(self._span, span), conditions
+        adopted = self.streamed.adopt_series(self.files)
+        self.files = [one for one in self.files if one not in adopted]
 
     def define(self, connection: SqlConnection, name: str) -> None:
         """Define this table on the connection as a temporary view called `name`."""
@@ -173,6 +176,14 @@ class StreamedSources:
         self._reads_blocks = scan.remote is None and not any(one in PAYLOAD_COLUMNS for one in self._needed.values())
         self._scan = scan
 
+    def adopt_series(self, runs: Sequence[RunFile]) -> set[RunFile]:
+        """Add and return the runs whose series copy serves the conditions, because DuckDB would read all series."""
+        attributes = [name for name in self._needed.values() if name not in COLUMNS]
+        conditions = Conditions(self.conditions, self._scan.schema)
+        adopted = [run for run in runs if reads_series(run, self.span, attributes, conditions)]
+        self.sources = [*adopted, *self.sources]
+        return {*adopted}
+
     def include(self, stored_names: Collection[str]) -> None:
         """Add built-in columns other than the payload to the projection."""
         self._needed = {name: one for name, one in self._names.items() if name in self._needed or one in stored_names}
@@ -200,7 +211,7 @@ class StreamedSources:
     def _read_blocks(self) -> Iterator[Block]:
         attributes = [name for name in self._needed.values() if name not in COLUMNS]
         span, conditions = self.span, Conditions(self.conditions, self._scan.schema)
-        for source in iter_prefetched(self.sources):
+        for source in iter_prefetched(self.sources, conditions):
             if isinstance(source, IndexSnapshot) and source.count > ORDERED_EVENTS_MAX:
                 for blocks in scan_unordered(self._scan, source, span, attributes, conditions):
                     for block, mask in zip(blocks, conditions.masks(blocks, span), strict=True):

@@ -48,6 +48,9 @@ from ..topics.configs import (
     INDEXES_MIN_FORMAT,
     RECOVERY_MS_MIN_FORMAT,
     REMOTE_STORAGE,
+    SERIES,
+    SERIES_MIN_FORMAT,
+    add_new_series,
     apply_config_changes,
     config_entries,
     has_iceberg_table,
@@ -248,7 +251,7 @@ class TopicAdmin:
             raise InvalidConfigError(
                 "delay.ms is no topic setting. Change it with CREATE OR REPLACE MATERIALIZED VIEW."
             )
-        after = apply_config_changes(topic.configs, changes)
+        after = await self._apply_changes(topic.configs, changes)
         if topic.is_materialized:
             check_view_settings(name, topic.configs, after)
         if parse_topic_schema(after) != topic.schema and not await self._formats.wait_for_format(4):
@@ -268,8 +271,14 @@ class TopicAdmin:
                     f"Cannot enable views or runs for topic {name!r}, because its partitions are on different nodes."
                     " Upgrade all nodes first, or create a new topic with view.enabled or runs.enabled."
                 )
-        edits = {one: after.get(one) for one in (*changes, *(one for one in after if one not in topic.configs))}
+        implied = (one for one in (*after, *topic.configs) if after.get(one) != topic.configs.get(one))
+        edits = {one: after.get(one) for one in (*changes, *implied)}
         return await self._apply_configs(topic, edits, expected or {}, is_dry_run=is_dry_run)
+
+    async def _apply_changes(self, before: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
+        after = apply_config_changes(before, changes)
+        added = {} if SERIES in changes else add_new_series(before, after)
+        return after | added if added and await self._formats.wait_if_supported(SERIES_MIN_FORMAT) else after
 
     async def _apply_configs(
         self, topic: Topic, changes: Mapping[str, str | None], expected: Mapping[str, str | None], *, is_dry_run: bool
@@ -330,7 +339,7 @@ class TopicAdmin:
             if not is_dry_run and self._topics.find(request.name) is None:
                 schema = await self.bind_attributes(request.name, schema, list_unbound(schema.declared()))
             configs |= schema_configs(schema)
-        checked = apply_config_changes({}, configs)
+        checked = await self._apply_changes({}, configs)
         await self._check_schema(checked)
         await self._formats.check_settings(checked)
         await self._check_remote_storage({}, checked, b"")

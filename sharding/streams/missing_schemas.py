@@ -275,7 +275,7 @@ def _list_initial_schemas(local: LocalTopic) -> list[Container[SchemaId]]:
 
 def _capture_final_range(local: LocalTopic, view: QuerySnapshot, span: TimeRange) -> _FinalRange:
     # `view.historic` omits the splits of which the query reads only a part.
-    splits = () if local.topic.is_compacted else select_overlapping(local.history.splits, span)
+    splits = () if local.topic.is_compacted else select_overlapping(local.history.select_splits(span), span)
     unreadable = local.history.damaged.union(local.history.lost)
     readable = [split for split in splits if split.manifest.number not in unreadable]
     readable += [split for split in local.history.borrowed.values() if overlaps(split.span, span)]

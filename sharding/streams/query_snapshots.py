@@ -273,9 +273,9 @@ class QuerySnapshots:
             raise self.topics.make_not_local_error(local.topic)
         # Before data format 7, a topic with runs could become compacted. Its runs still have the superseded values.
         splits = () if local.topic.is_compacted else history.splits
-        if not history.damaged:
+        if splits and not history.damaged:
             # The newest split stays, because a token needs its last tick.
-            splits = _drop_earlier(splits, span.first_ms) or splits[-1:]
+            splits = history.select_splits(span)
         if history.last_evicted is not None:
             # A run with hidden events is read just to find its time range, which must not need the bucket in vain.
             splits = [split for split in splits if not split.is_evicted or overlaps(split.span, span)]
@@ -326,7 +326,7 @@ class QuerySnapshots:
         With `may_lack`, partitions that are not open and splits that are damaged are skipped.
         """
         while True:
-            overlapping = select_overlapping(local.history.splits, span)
+            overlapping = select_overlapping(local.history.select_splits(span), span)
             if may_lack:
                 erased = {number: one.erasures for number, one in self._find_open_chains(local).items() if one.erasures}
                 overlapping = [split for split in overlapping if split.manifest.number not in local.history.damaged]

@@ -355,7 +355,9 @@ class TopicStream:
         await self._try_catch_up()
         configs = self.topic.configs
         needs_time = not configs.get("event.time.path") and configs.get("message.timestamp.type") != "LogAppendTime"
-        work = partial(propose, self.topic.name, self.schema, needs_time=needs_time)
+        work = partial(
+            propose, self.topic.name, self.schema, may_index=not self._local.topic.is_compacted, needs_time=needs_time
+        )
         return await self._streams.monitor.sampler.analyze(self._local, PROPOSAL_RECORDS, work)
 
     async def survey_time(self, path: str, time_format: str) -> TimeSurvey:
@@ -570,7 +572,7 @@ def describe_historic(
 ) -> SplitDescription:
     """Describe a sealed split. `schema` is the topic's current schema."""
     declared = {} if schema is None else schema.declared()
-    has_indexes = schema is None or manifest.has_indexes(schema.indexes)
+    has_indexes = manifest.has_indexes(schema)
     is_decoded_alike = schema is None or (
         manifest.reads_header_ids == schema.reads_header_ids and manifest.reads_lines == schema.reads_lines
     )

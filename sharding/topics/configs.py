@@ -109,6 +109,7 @@ def _check_replicas(text: str) -> str | None:
 
 
 BINDINGS: Final = "schema.bindings"
+SERIES: Final = "indexes.series"
 """Keeps the syntax of data format 8 out of the setting `schema`, which earlier clients parse."""
 
 
@@ -418,6 +419,11 @@ _TIMESPLIT_SETTINGS = (
         'The attributes that are indexed for lookup by value, as ["name", ...]; "_key" is the record key.',
     ),
     TopicSetting(
+        SERIES, "string", None, _check_text, True,
+        'The indexes for which Parquet files also store the attributes by series, as ["name", ...]. The node adds each'
+        " new index, unless the same request has this setting.",
+    ),
+    TopicSetting(
         "view.enabled", "boolean", None, _check_boolean, True,
         "Whether the topic's views are served. The default is true for uncompacted topics with a schema.",
     ),
@@ -469,6 +475,7 @@ INDEXES_MIN_FORMAT: Final = 6
 """The data format for indexes and computed attributes. An older node could drop an attribute that they depend on."""
 RECOVERY_MS_MIN_FORMAT: Final = 7
 """The data format of `recovery.ms`, which a leader of an older release would ignore."""
+SERIES_MIN_FORMAT: Final = 9
 SYNC_SCHEMAS_MIN_FORMAT: Final = 8
 HEADER_IDS_MIN_FORMAT: Final = 7
 """The data format of schema ids in headers. Older nodes do not decode them, and cannot read a GUID in a manifest."""
@@ -483,6 +490,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "idle.advance.ms": 7,
     "schema.ids.headers": HEADER_IDS_MIN_FORMAT,
     BINDINGS: BINDINGS_MIN_FORMAT,
+    SERIES: SERIES_MIN_FORMAT,
     "schema.ids.skipped": 7,
     "schema.inferred": 7,
     "value.format": VALUE_FORMAT_MIN_FORMAT,
@@ -547,6 +555,7 @@ def apply_config_changes(configs: Mapping[str, str], changes: Mapping[str, str |
         else:
             after[name] = _validate_value(name, text.strip())
     parse_topic_schema(after)
+    _check_series(after, is_stated=SERIES in changes)
     if is_view_enabled(after) and is_compacted(after) and not is_view_enabled(configs):
         # The setting is stored, because older releases would enable views for every topic with a schema.
         after.setdefault("view.enabled", "false")
@@ -571,6 +580,33 @@ def apply_config_changes(configs: Mapping[str, str], changes: Mapping[str, str |
     ):
         raise InvalidConfigError("min.compaction.lag.ms must not be greater than max.compaction.lag.ms.")
     return after
+
+
+def _check_series(configs: dict[str, str], *, is_stated: bool) -> None:
+    """Reject stated names in `indexes.series` that are not indexes, and remove those that have ceased to be."""
+    indexes, series = _parse_names(configs, "indexes"), _parse_names(configs, SERIES)
+    if unknown := [name for name in series if name not in indexes]:
+        if is_stated:
+            raise InvalidConfigError(
+                f"{SERIES} lists {unknown[0]!r}, which is not an index. Add it to the indexes too."
+            )
+        configs[SERIES] = msgspec.json.encode([name for name in series if name in indexes]).decode()
+    if not indexes:
+        configs.pop(SERIES, None)
+
+
+def add_new_series(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, str]:
+    """Return the change that gives new indexes a series copy. The indexes of a restored topic are not new."""
+    new = [name for name in _parse_names(after, "indexes") if name not in _parse_names(before, "indexes")]
+    names = [*dict.fromkeys([*_parse_names(after, SERIES), *new])]
+    return {SERIES: msgspec.json.encode(names).decode()} if new and not is_restoring(after) else {}
+
+
+def _parse_names(configs: Mapping[str, str], setting: str) -> list[str]:
+    try:
+        return msgspec.json.decode(configs.get(setting) or "[]", type=list[str])
+    except (msgspec.DecodeError, UnicodeEncodeError) as error:
+        raise InvalidConfigError(f'{setting}={configs[setting]!r} must be a JSON list, such as ["host"].') from error
 
 
 def _check_idle_advance(configs: Mapping[str, str]) -> None:
@@ -652,7 +688,10 @@ def parse_topic_schema(configs: Mapping[str, str]) -> Schema | None:
         return None
     try:
         schema = Schema.parse(text, configs.get("aggregates", "[]"), configs.get("indexes", "[]"))
-        return schema.with_bound(parse_bound(configs[BINDINGS])) if BINDINGS in configs else schema
+        schema = schema.with_bound(parse_bound(configs[BINDINGS])) if BINDINGS in configs else schema
+        return schema.with_series(
+            [one for one in schema.indexes if schema.key_of(one) in _parse_names(configs, SERIES)]
+        )
     except InvalidSchemaError as error:
         raise InvalidConfigError(str(error)) from error
 
@@ -801,7 +840,7 @@ def config_entries(
                 name=name,
                 value=text,
                 is_default=name not in configs,
-                is_read_only=name in {*SCHEMA_NAMES, BINDINGS, "schema.registry.managed"},
+                is_read_only=name in {*SCHEMA_NAMES, BINDINGS, SERIES, "schema.registry.managed"},
                 is_sensitive=False,
                 kind=setting.kind,
                 documentation=setting.documentation,

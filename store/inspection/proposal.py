@@ -10,7 +10,7 @@ import msgspec
 from ..decoding.decode_failures import NEEDS_LINE_FORMAT
 from ..decoding.stated_types import NUMBERS, OWN_TYPES
 from ..errors import InvalidSchemaError
-from ..model.declarations import implied_path
+from ..model.declarations import expand_names, implied_path
 from ..model.field_paths import FieldPath, RecordPart
 from ..model.fields import AttributeType, Field
 from ..model.schema import ATTRIBUTE_COUNT_MAX, Schema
@@ -37,6 +37,9 @@ EXACT_INTEGER_MAX: Final = 1 << 53
 # A sample of this many points within this time may be only a part of one round of a metrics agent.
 DENSE_POINTS_MIN: Final = 900
 AGENT_INTERVAL_MS: Final = 60_000
+SERIES_COUNT_MIN: Final = 10
+DISTINCT_SHARE_MAX: Final = 3 / 4
+INDEX_COST: Final = "It adds about a tenth to the Parquet files of wide events, and up to half to those of narrow ones."
 
 # Best first. In a Debezium event, `source.ts_ms` is the time of the change, and `ts_ms` that of its capture.
 _EVENT_TIME_NAMES: Final = ("source.ts_ms", "event_time", "eventTime", "timestamp", "@timestamp", "time", "ts", "ts_ms")
@@ -69,13 +72,23 @@ class ProposedTime(msgspec.Struct, frozen=True):
     copy_command: str | None = None
 
 
+class ProposedIndex(msgspec.Struct, frozen=True):
+    """An attribute that seems to identify a series, with its number of sampled values, and what its index costs."""
+
+    name: str
+    value_count: int
+    cost: str
+    command: str
+
+
 class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """Attributes that a topic does not have yet, and a time field, from `sampled` records.
 
     `value_format` is `line` if most values are line protocol and the topic lacks that setting, and otherwise null.
     `command` applies all of this, and is null if there is nothing to apply. `omitted` counts the fields that exceed
     the limit on attributes or whose names cannot be declared. `unreadable` counts the values that could not be decoded,
-    and `unreadable_cause` explains the last one. `notes` say where values may be rounded or omitted.
+    and `unreadable_cause` explains the last one. `notes` say where values may be rounded or omitted. `index` is a
+    suggestion for a topic without indexes, which `command` leaves out because of its cost.
     """
 
     sampled: int
@@ -87,9 +100,12 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     unreadable_cause: str | None
     value_format: str | None = None
     notes: tuple[str, ...] = ()
+    index: ProposedIndex | None = None
 
 
-def propose(topic: str, schema: Schema | None, sample: Sample, *, needs_time: bool = True) -> Proposal:
+def propose(
+    topic: str, schema: Schema | None, sample: Sample, *, needs_time: bool = True, may_index: bool = True
+) -> Proposal:
     """Propose the attributes that `schema` lacks and, with `needs_time`, a time field."""
     rows = range(len(sample))
     format_options = LINE_FORMAT_OPTIONS if needs_line_format(sample) else ()
@@ -124,6 +140,7 @@ def propose(topic: str, schema: Schema | None, sample: Sample, *, needs_time: bo
         unreadable_cause=to_printable(unreadable[-1].reason) if unreadable else None,
         value_format="line" if format_options else None,
         notes=(*_iter_notes(topic, attributes, found), *_iter_coverage_notes(topic, sample, found)),
+        index=_propose_index(topic, schema, sample, attributes, format_options) if may_index else None,
     )
 
 
@@ -136,6 +153,34 @@ def needs_line_format(sample: Sample) -> bool:
     """Return whether most values are line protocol, although the sample does not read them as that."""
     documents = [document for row in range(len(sample)) if (document := sample.read(row)) is not None]
     return 2 * documents.count(Unreadable(NEEDS_LINE_FORMAT)) > len(documents)
+
+
+def _propose_index(
+    topic: str, schema: Schema | None, sample: Sample, attributes: Sequence[ProposedAttribute], options: Sequence[str]
+) -> ProposedIndex | None:
+    """Choose the tag with the most values, or in other formats such a string or integer id whose values recur."""
+    added = {one.name: one.declaration for one in attributes}
+    if not (added or schema) or (schema and schema.indexes):
+        return None
+    schema = Schema.of({**(schema.declared() if schema else {}), **expand_names(added)}).with_lines(
+        is_read=sample.reads_lines
+    )
+    tags = b"".join(
+        (one.record.value or b"").replace(b"\\ ", b"").split(b" ")[0] for one in sample.records if sample.reads_lines
+    )
+    counts: dict[str, int] = {}
+    for column, cells in sample.decode(schema).columns.items():
+        name, kind = schema.key_of(column), schema.attributes[column]
+        is_id = kind is AttributeType.LONG and name.endswith(("_id", ".id", "Id", "ID"))
+        if (kind is AttributeType.STRING or is_id) and "," not in name:
+            values = (cells.values if cells.is_null is None else cells.values[~cells.is_null]).tolist()
+            is_series = f",{name}=".encode() in tags if tags else len({*values}) <= DISTINCT_SHARE_MAX * len(values)
+            counts[name] = len({*values}) if is_series else 0
+    if max(counts.values(), default=0) < SERIES_COUNT_MIN:
+        return None
+    name = max(counts, key=counts.__getitem__)
+    options = [*options, *(("--attribute", f"{name}={added[name]}") if name in added else ()), "--indexes", name]
+    return ProposedIndex(name, counts[name], INDEX_COST, topics_command("alter", topic, options))
 
 
 def _count_documents(sample: Sample, rows: Sequence[int]) -> int:

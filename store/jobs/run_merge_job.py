@@ -71,6 +71,7 @@ class RunMergeJob(WorkerJob, frozen=True, kw_only=True):
     reads_header_ids: bool = True
     reads_lines: bool = False
     indexes: list[str] = msgspec.field(default_factory=list[str])
+    series: list[str] = msgspec.field(default_factory=list[str])
     schemas_folder: str | None = None
     use_microseconds: bool = True
     use_ledger_pages: bool = True
@@ -139,7 +140,7 @@ def _merge_splits(job: RunMergeJob, scratch: Path) -> SplitManifest:
     if job.schema_text is not None:
         schema = Schema.parse(job.schema_text).with_header_ids(is_read=job.reads_header_ids)
         schema = schema.with_lines(is_read=job.reads_lines)
-    schema = None if schema is None else schema.indexed_by(job.indexes)
+    schema = None if schema is None else schema.indexed_by(job.indexes).with_series(job.series)
     mains = [one.main for one in opened]
     lates = [run for one in opened for run in one.runs if run.is_late]
     erasure_filter = ErasureFilter([*mains, *lates], job.erased)

@@ -126,6 +126,7 @@ class MergeJob(WorkerJob, frozen=True, kw_only=True):
     schema_text: str | None
     aggregates_text: str = "[]"
     indexes_text: str = "[]"
+    series: list[str] = msgspec.field(default_factory=list[str])
     reads_header_ids: bool = True
     reads_lines: bool = False
     folder: str
@@ -139,7 +140,7 @@ class MergeJob(WorkerJob, frozen=True, kw_only=True):
     def schema(self) -> Schema | None:
         if self.schema_text is None:
             return None
-        schema = Schema.parse(self.schema_text, self.aggregates_text, self.indexes_text)
+        schema = Schema.parse(self.schema_text, self.aggregates_text, self.indexes_text).with_series(self.series)
         return schema.with_header_ids(is_read=self.reads_header_ids).with_lines(is_read=self.reads_lines)
 
     def make_writer(self, scratch: Path) -> SplitWriter:

@@ -18,6 +18,7 @@ from ..errors import StoreError
 
 RESERVED_BYTES_MIN: Final = 1 << 20
 """Smaller allocations need no reservation."""
+SHORT_WORK_NS_MAX: Final = 2_000_000
 
 
 class WouldWaitError(StoreError):
@@ -40,6 +41,7 @@ class QueryLimits(Protocol):
 
 class _ThreadState(threading.local):
     may_wait = True
+    short_work_ns = 0
     limits: QueryLimits | None = None
     is_cancelled: Callable[[], bool] | None = None
 
@@ -50,7 +52,7 @@ _thread_state = _ThreadState()
 @contextmanager
 def without_waiting() -> Generator[None]:
     """Make store operations on this thread raise WouldWaitError instead of blocking."""
-    _thread_state.may_wait = False
+    _thread_state.may_wait, _thread_state.short_work_ns = False, 0
     try:
         yield
     finally:
@@ -106,6 +108,14 @@ def before_long_work() -> None:
         raise QueryCancelledError("The query was cancelled.")
     if _thread_state.limits is not None:
         _thread_state.limits.check_blocking()
+
+
+def before_short_work(estimated_ns: int) -> None:
+    """Call `before_long_work` whenever short steps have added up to long work."""
+    _thread_state.short_work_ns += estimated_ns
+    if _thread_state.short_work_ns > SHORT_WORK_NS_MAX:
+        _thread_state.short_work_ns = 0
+        before_long_work()
 
 
 def before_import(module: str) -> None:

@@ -92,6 +92,8 @@ class Schema:
     literals: frozenset[str] = frozenset()
     reads_header_ids: bool = True
     reads_lines: bool = False
+    series: Sequence[str] = dataclasses.field(default=(), compare=False)
+    """The indexes that also get a series copy (`store.runs.series_format`)."""
 
     @staticmethod
     def of(attributes: Mapping[str, str], aggregates: Sequence[str] = (), indexes: Sequence[str] = ()) -> "Schema":
@@ -180,6 +182,9 @@ class Schema:
     def indexed_by(self, columns: Iterable[str]) -> "Schema":
         """Return a copy whose indexes are those of `columns` that exist and can be indexed."""
         return replace(self, indexes=tuple(name for name in columns if _can_index(name, self.attributes)))
+
+    def with_series(self, columns: Container[str]) -> "Schema":
+        return replace(self, series=tuple(name for name in self.indexes if name in columns))
 
     def with_header_ids(self, *, is_read: bool) -> "Schema":
         return replace(self, reads_header_ids=is_read)

@@ -48,6 +48,7 @@ from .block_access import scan_unordered
 from .planner import ScanPlan, count_in, data_span, intersect
 from .prefetch import iter_prefetched
 from .range_totals import try_compute_totals
+from .series_access import find_series
 
 # The summary of a window costs about as much as scanning this many events that are in memory.
 NODE_WINDOW_EVENTS: Final = 8 * BLOCK_EVENTS
@@ -65,6 +66,8 @@ CELL_VALUES: Final = 25
 SCATTERED_EVENT_COST: Final = 32
 # A string lookup may match every event and leave the work to the other conditions, so their number is limited.
 SELECTIVE_COLUMNS_MAX: Final = 4
+# The assumed share of a run's events that a lookup reads from its series copy.
+SERIES_SHARE: Final = 1 / 32
 VARIANCE_FUNCTIONS: Final = frozenset((Function.STDDEV, Function.VAR))
 TIMESTAMP_FUNCTIONS: Final = frozenset((Function.MIN, Function.MAX, Function.FIRST, Function.LAST))
 
@@ -194,7 +197,7 @@ class SourceReader:
             if not (part := intersect(visible := self._visible_range(source, span), source.span)).is_empty
         ]
         if self._is_selective:
-            self._estimated_events = sum([_estimate_events(one, part) for one, _, part in parts])
+            self._estimated_events = sum([self._estimate_scanned(one, part) for one, _, part in parts])
         is_cold = sum([_estimate_events(one, part) for one, _, part in parts if one.is_historic]) > CACHED_EVENTS_MAX
         work = [(one, visible, part, self._prefers_summaries(one, part, is_cold)) for one, visible, part in parts]
         # Leaving the event loop now avoids doing a part of the work twice.
@@ -239,9 +242,12 @@ class SourceReader:
         windows = self.table.grouping.windows
         return 1 if windows is None else (span.end_ms - span.first_ms) // windows.nominal_ms + 1
 
+    def _estimate_scanned(self, source: Source, span: TimeRange) -> float:
+        return _estimate_events(source, span) * (SERIES_SHARE if find_series(source, (), self._conditions) else 1)
+
     def _estimate_work(self, source: Source, span: TimeRange, uses_summaries: bool) -> float:
         if not uses_summaries:
-            return _estimate_events(source, span) * (1 if self._is_selective else self._values_per_event)
+            return self._estimate_scanned(source, span) * (1 if self._is_selective else self._values_per_event)
         attribute_count = max(1, len(self.table.attributes)) * (1 + self.table.has_edges)
         return SUMMARY_VALUES * attribute_count * self._estimate_windows(span)
 
@@ -300,7 +306,7 @@ class SourceReader:
         names = self._stored_names
         pending: list[Block] = []
         event_count, is_resident = 0, True
-        for source in iter_prefetched(sources):
+        for source in iter_prefetched(sources, self._conditions):
             for blocks in scan_unordered(self.scan_plan, source, span, names, self._conditions):
                 pending += blocks
                 event_count += sum(map(len, [block.timestamps for block in blocks]))

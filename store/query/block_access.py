@@ -7,7 +7,7 @@ columns than were requested. Deleted and erased events are never in them.
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from heapq import heapify, heappop, heapreplace
+from heapq import heapify, heappop, heapreplace, merge
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -25,9 +25,11 @@ from ..model.sources import Source
 from ..runs.predicate_pushdown import Conditions
 from ..runs.reader import RunFile
 from ..runs.schema_evolution import StoredRun
+from ..runs.series_reader import Loader
 from .block_pruning import may_match_strings, prune_leaves
 from .planner import ScanPlan, add_virtual_columns, is_virtual, required_columns, time_slices
 from .prefetch import RunPrefetcher
+from .series_access import plan_sections
 
 # The approximate limits on the number of values and on the number of events in one list of blocks.
 LIST_VALUES_MAX: Final = 4 << 20
@@ -36,8 +38,6 @@ LIST_EVENTS_MAX: Final = 1 << 20
 PRUNED_AT_ONCE: Final = 16
 # Pruned row groups never reach the caller, which therefore cannot bound their cost on the event loop.
 QUICK_SKIPS_MAX: Final = 256
-
-Loader = Callable[[Sequence[str]], Block]
 
 
 class PendingBlock(NamedTuple):
@@ -69,7 +69,7 @@ def scan_unordered(
     if isinstance(stored, IndexSnapshot):
         lists = _list_live_blocks(stored, hider, span, names, conditions, events_max)
     elif isinstance(stored, StoredRun):
-        lists = _collect(_read_row_groups(plan, stored, hider, span, names, conditions), events_max)
+        lists = _collect(_read_run(plan, stored, hider, span, names, conditions), events_max)
     else:
         before_long_work()
         lists = _collect(plan.read_blocks(source, span, names, conditions), events_max)
@@ -80,11 +80,18 @@ def scan_unordered(
 
 
 def scan_by_time(
-    plan: ScanPlan, sources: Sequence[Source], span: TimeRange, conditions: Conditions, *, descending: bool
+    plan: ScanPlan,
+    sources: Sequence[Source],
+    span: TimeRange,
+    conditions: Conditions,
+    *,
+    descending: bool,
+    names: Sequence[str] | None = None,
 ) -> Iterator[PendingBlock]:
     """Lazily yield the blocks of all sources that may match, by descending `last_ms` or ascending `first_ms`.
 
     A source is not opened before the scan reaches its time range. Of `plan.counts`, only `live` and `skipped` change.
+    A series copy is read only if `names` lists the columns that will be loaded besides those of the conditions.
     """
     if span.is_empty:
         return
@@ -94,10 +101,10 @@ def scan_by_time(
     for number, source in enumerate(sources):
         own = source.span
         if source.count and own.first_ms < span.end_ms and span.first_ms < own.end_ms:
-            blocks = scan_source_by_time(plan, source, span, conditions, descending=descending)
+            blocks = scan_source_by_time(plan, source, span, conditions, descending=descending, names=names)
             heap.append((1 - own.end_ms if descending else own.first_ms, number, None, blocks))
     heapify(heap)
-    prefetcher = RunPrefetcher([sources[entry[1]] for entry in heap], descending=descending)
+    prefetcher = RunPrefetcher([sources[entry[1]] for entry in heap], conditions, descending=descending)
     while heap:
         _, number, block, blocks = heap[0]
         if block is None:
@@ -244,9 +251,8 @@ def _describe(source: Source, timestamps: NDArray[np.int64], load: Loader) -> Pe
 # Runs.
 
 
-def _select_row_groups(run: StoredRun, hider: FilteredSource | None, span: TimeRange) -> tuple[Sequence[int], set[int]]:
-    """Return the row groups in `span` that may have visible events, and those that may have hidden ones."""
-    groups = run.groups_in(span)
+def _select_row_groups(run: StoredRun, hider: FilteredSource | None, groups: range) -> tuple[Sequence[int], set[int]]:
+    """Return those of the row groups that may have visible events, and those that may have hidden ones."""
     if hider is None or not groups:
         return groups, set()
     numbers, partitions, firsts, ends = run.intervals().T
@@ -263,7 +269,7 @@ def _prune(plan: ScanPlan, run: StoredRun, groups: Sequence[int], conditions: Co
     return kept
 
 
-def _read_row_groups(
+def _read_run(
     plan: ScanPlan,
     run: StoredRun,
     hider: FilteredSource | None,
@@ -271,40 +277,61 @@ def _read_row_groups(
     names: Sequence[str],
     conditions: Conditions,
 ) -> Iterator[Block]:
-    groups, touched = _select_row_groups(run, hider, span)
     required = conditions if conditions.equalities else None
-    for group in _prune(plan, run, groups, conditions):
-        plan.counts.row_groups += 1
-        block = run.read_row_group(group, names, required)
-        yield _keep_rows(block, names, hider.is_visible(block)) if hider is not None and group in touched else block
+    for section in plan_sections(run, span, names, conditions):
+        if section.series is not None:
+            for block in plan.read_pieces(section.series, names):
+                yield block if hider is None else _keep_rows(block, names, hider.is_visible(block))
+            continue
+        groups, touched = _select_row_groups(run, hider, section.groups)
+        for group in _prune(plan, run, groups, conditions):
+            plan.counts.row_groups += 1
+            block = run.read_row_group(group, names, required)
+            yield block if hider is None or group not in touched else _keep_rows(block, names, hider.is_visible(block))
 
 
 def _pending_row_groups(
-    plan: ScanPlan, source: Source, run: StoredRun, span: TimeRange, conditions: Conditions, *, descending: bool
+    plan: ScanPlan, source: Source, run: StoredRun, inside: range, conditions: Conditions, *, descending: bool
 ) -> Iterator[PendingBlock]:
-    _, hider = _unwrap(source)
-    groups, touched = _select_row_groups(run, hider, span)
+    groups, touched = _select_row_groups(run, _unwrap(source)[1], inside)
     groups = groups[::-1] if descending else groups
-
-    def load_visible(group: int, is_visible: BoolArray, names: Sequence[str]) -> Block:
-        return _keep_rows(run.read_row_group(group, names), names, is_visible)
-
     for start in range(0, len(groups), PRUNED_AT_ONCE):
         for group in sorted(_prune(plan, run, groups[start : start + PRUNED_AT_ONCE], conditions), reverse=descending):
-            if hider is None or group not in touched:
+            if group in touched:
+                yield from _pending_visible(source, [partial(run.read_row_group, group)], ())
+            else:
                 yield PendingBlock(*run.group_extent(group), source, partial(run.read_row_group, group))
-                continue
-            keys = run.read_row_group(group, ())
+
+
+def _pending_visible(source: Source, loaders: Iterable[Loader], first_names: Sequence[str]) -> Iterator[PendingBlock]:
+    """Load each block with `first_names`, and describe its visible events if it has any."""
+    _, hider = _unwrap(source)
+
+    def load_visible(load: Loader, is_visible: BoolArray, names: Sequence[str]) -> Block:
+        return _keep_rows(load(names), names, is_visible)
+
+    for load in loaders:
+        keys = load(first_names)
+        if hider is None:
+            found = _describe(source, keys.timestamps, load)
+        else:
             is_visible = hider.is_visible(keys)
-            if found := _describe(source, keys.timestamps[is_visible], partial(load_visible, group, is_visible)):
-                yield found
+            found = _describe(source, keys.timestamps[is_visible], partial(load_visible, load, is_visible))
+        if found:
+            yield found
 
 
 # Any source.
 
 
 def scan_source_by_time(
-    plan: ScanPlan, source: Source, span: TimeRange, conditions: Conditions, *, descending: bool
+    plan: ScanPlan,
+    source: Source,
+    span: TimeRange,
+    conditions: Conditions,
+    *,
+    descending: bool,
+    names: Sequence[str] | None = None,
 ) -> Iterator[PendingBlock]:
     """Lazily yield the blocks of one source like `scan_by_time`. Its time range must overlap `span`."""
     if conditions.excludes(source):
@@ -316,7 +343,14 @@ def scan_source_by_time(
     if isinstance(stored, IndexSnapshot):
         yield from _pending_live_blocks(source, stored, span, conditions, descending=descending)
     elif isinstance(stored, StoredRun):
-        yield from _pending_row_groups(plan, source, stored, span, conditions, descending=descending)
+        for groups, series in plan_sections(stored, span, names, conditions, descending=descending):
+            if series is None:
+                yield from _pending_row_groups(plan, source, stored, groups, conditions, descending=descending)
+            else:
+                pieces = [
+                    _pending_visible(source, one[::-1] if descending else one, conditions.names) for one in series
+                ]
+                yield from merge(*pieces, key=_rank_descending if descending else _rank_ascending)
     else:
         yield from _pending_slices(plan, source, span, descending=descending)
 

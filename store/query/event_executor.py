@@ -191,7 +191,7 @@ class _EventScan:
         buffered_max = ARRIVAL_EVENTS_MAX if limit is None else min(ARRIVAL_EVENTS_MAX, 2 * limit + BLOCK_EVENTS)
         buffered: list[Block] = []
         buffered_count = 0
-        for number, source in enumerate(iter_prefetched(self._scan_plan.sources)):
+        for number, source in enumerate(iter_prefetched(self._scan_plan.sources, self._conditions)):
             for block in self.scan_source(number, source, span):
                 remaining = block if cursor is None else take_rows(block, _is_arrived_after(block, cursor))
                 buffered.append(remaining)

@@ -89,12 +89,13 @@ class LatestSearch:
         heap = [(1 - source.span.end_ms, number) for number, source in enumerate(sources)]
         heapify(heap)
         scans: dict[int, _SourceScan] = {}
-        prefetcher = RunPrefetcher(sources, descending=True)
+        prefetcher = RunPrefetcher(sources, conditions, descending=True)
+        loaded = [*names, *self._by]
         while heap and (limit is None or not self._has_enough(limit, -heap[0][0])):
             number = heap[0][1]
             if (scan := scans.get(number)) is None:
                 prefetcher.on_opening(sources[number])
-                blocks = scan_source_by_time(plan, sources[number], span, conditions, descending=True)
+                blocks = scan_source_by_time(plan, sources[number], span, conditions, descending=True, names=loaded)
                 scan = scans[number] = _SourceScan(blocks, *self._list_groups(sources[number], span, only))
             if self._advance(scan, -heap[0][0], span) and scan.next_block is not None:
                 heapreplace(heap, (-scan.next_block.last_ms, number))

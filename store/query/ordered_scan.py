@@ -51,7 +51,7 @@ class OrderedScan:
         self._buffer: list[_Candidates] = []
         self.after = after
         plan = selector.scan_plan
-        self._pending = scan_by_time(plan, plan.sources, span, selector.conditions, descending=descending)
+        self._pending = scan_by_time(plan, plan.sources, span, selector.conditions, descending=descending, names=names)
         self._next: PendingBlock | None = None
         self._scanned_count = 0
 

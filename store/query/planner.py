@@ -14,9 +14,9 @@ from numpy.typing import NDArray
 from ..errors import QueryTooLargeError
 from ..index.filtered_source import FilteredSource
 from ..index.lateness import NOTHING_LATE, LatenessClassifier
-from ..index.time_index import OFFSET_MAX, IndexSnapshot
+from ..index.time_index import OFFSET_MAX, IndexSnapshot, find_rows
 from ..limits.nonblocking import before_long_work
-from ..model.block_merge import take_rows
+from ..model.block_merge import merge, slice_block, take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array
 from ..model.dictionaries import encode_spans, make_table
 from ..model.events import TimeRange
@@ -28,9 +28,11 @@ from ..model.ticks import Tick
 from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
+from ..runs.series_reader import Loader
 from ..runs.text_search import COLUMNS, TextSearch
 from .payloads import fetch_keys, fetch_payload, fetch_pieces
 from .remote_source import RemoteSource
+from .series_access import find_series, plan_sections
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -61,7 +63,7 @@ class PlanCounts:
 
     - `roots`: sources served entirely by their top-level aggregate
     - `nodes`: row groups served by their precomputed aggregates
-    - `row_groups`: row groups read from files
+    - `row_groups`: row groups, or pieces of a series copy, read from files
     - `skipped`: row groups pruned because they cannot match the conditions
     - `live`: reads of live sources
     - `blocks` and `events`: the amounts scanned
@@ -234,19 +236,39 @@ class ScanPlan:
     ) -> Iterator[Block]:
         """Yield a source's events in `span` in event order. The conditions prune blocks, but do not filter them."""
         if isinstance(source, StoredRun):
-            groups = source.candidate_groups(span, conditions) if conditions else None
-            if groups is not None:
-                self.counts.skipped += sum(source.plan(span)) - len(groups)
-            for block in source.blocks(span, names, groups, conditions):
-                self.counts.row_groups += 1
-                if len(block):
-                    yield block
+            yield from self._read_run(source, span, names, conditions)
+            return
+        # A subclass may also add columns.
+        if type(source) is FilteredSource and find_series(source, names, conditions):
+            blocks = self.read_blocks(source.unfiltered, span, names, conditions)
+            yield from filter(len, (take_rows(block, source.is_visible(block)) for block in blocks))
             return
         if not isinstance(source, RemoteSource) and self._is_ruled_out(source, span, conditions):
             return
         stored = [name for name in names if not is_virtual(source, name)]
         for block in source.blocks(span, stored):
             yield add_virtual_columns(source, block, names)
+
+    def read_pieces(self, series: Sequence[Sequence[Loader]], names: Sequence[str]) -> Iterator[Block]:
+        self.counts.row_groups += sum(map(len, series))
+        return filter(len, (load(names) for pieces in series for load in pieces))
+
+    def _read_run(
+        self, run: StoredRun, span: TimeRange, names: Sequence[str], conditions: Conditions
+    ) -> Iterator[Block]:
+        for groups, series in plan_sections(run, span, names, conditions):
+            if series is not None:
+                clipped = [
+                    (slice_block(*find_rows(one, span)) for one in self.read_pieces([own], names)) for own in series
+                ]
+                yield from merge(clipped)
+                continue
+            kept = run.prune(groups, conditions)
+            self.counts.skipped += len(groups) - len(kept)
+            for block in run.blocks(span, names, {*kept}, conditions):
+                self.counts.row_groups += 1
+                if len(block):
+                    yield block
 
     def _is_ruled_out(self, source: Source, span: TimeRange, conditions: Conditions) -> bool:
         known = () if self.schema is None else self.schema.aggregates

@@ -5,7 +5,9 @@ from typing import Final
 
 from ..index.filtered_source import FilteredSource
 from ..model.sources import Source
+from ..runs.predicate_pushdown import Conditions
 from ..runs.schema_evolution import StoredRun
+from .series_access import find_series
 
 OPENING_RUNS_MAX: Final = 8
 
@@ -16,25 +18,31 @@ def find_remote_run(source: Source) -> StoredRun | None:
     return source if isinstance(source, StoredRun) and not source.is_local else None
 
 
-def prefetch(sources: Iterable[Source]) -> None:
+def prefetch(sources: Iterable[Source], conditions: Conditions | None = None) -> None:
     """Start to open the remote runs among these sources. This does not block."""
-    for run in filter(None, map(find_remote_run, sources)):
+    for run in _select_scanned(sources, conditions):
         run.prefetch()
 
 
-def iter_prefetched(sources: Sequence[Source]) -> Iterator[Source]:
+def _select_scanned(sources: Iterable[Source], conditions: Conditions | None) -> Iterator[StoredRun]:
+    """Yield the remote runs whose footers a query needs. A series copy is read without one."""
+    runs = filter(None, map(find_remote_run, sources))
+    return (run for run in runs if conditions is None or find_series(run, (), conditions) is None)
+
+
+def iter_prefetched(sources: Sequence[Source], conditions: Conditions | None = None) -> Iterator[Source]:
     """Yield the sources of a scan that reads all of them, while the following ones are being opened."""
-    prefetch(sources[1 : OPENING_RUNS_MAX - 1])
+    prefetch(sources[1 : OPENING_RUNS_MAX - 1], conditions)
     for at, source in enumerate(sources):
-        prefetch(sources[at + OPENING_RUNS_MAX - 1 : at + OPENING_RUNS_MAX])
+        prefetch(sources[at + OPENING_RUNS_MAX - 1 : at + OPENING_RUNS_MAX], conditions)
         yield source
 
 
 class RunPrefetcher:
     """Serves a scan by time, which may stop early. The more remote runs it has opened, the more are opened ahead."""
 
-    def __init__(self, sources: Iterable[Source], *, descending: bool) -> None:
-        runs = filter(None, map(find_remote_run, sources))
+    def __init__(self, sources: Iterable[Source], conditions: Conditions | None = None, *, descending: bool) -> None:
+        runs = _select_scanned(sources, conditions)
         self._runs = sorted(runs, key=lambda run: -run.span.end_ms if descending else run.span.first_ms)
         self._opened_count = 0
 

@@ -14,7 +14,8 @@ Rows are sorted by (`_ts`, `_partition`, `_offset`). The key/value metadata is b
 zstd-compressed ledger of the split's ticks.
 
 From data format 8 on, a merged or rewritten main run has `timesplit.ledger.pages` instead, which is the directory of
-`ledger_pages`. The pages directly precede the Parquet footer, where other readers never look.
+`ledger_pages`. The pages directly precede the Parquet footer, where other readers never look. From data format 9
+on, a series copy (`series_format`) may precede both.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -63,6 +64,8 @@ KEY_COLUMNS: Final = ("_ts", "_partition", "_offset")
 RECORD_COLUMNS: Final = ("_key", "_value", "_headers")
 BATCH_COLUMNS: Final = ("_producer_id", "_producer_epoch", "_sequence", "_leader_epoch", "_batch_attributes")
 LATE_COLUMNS: Final = ("_tick", "_rank", "_keyed_rank", "_late_rank")
+ROW_NUMBER: Final = "_row"
+"""A virtual column of blocks: the row number in the file, as int64."""
 
 
 NO_LEAVES: Final = msgspec.Raw(msgspec.msgpack.encode([]))

@@ -7,7 +7,7 @@ footer. The manifest has only the tick before the first, the last tick, and the 
 determine which events are sealed and which view ranks the split holds.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Final
 
@@ -61,6 +61,18 @@ def add_mistyped(counts: dict[str, MistypedCount], column: str, timestamps: Int6
         )
 
 
+class SeriesLocation(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The position of a run's series copy (`series_format`), and the extent of its list of sections.
+
+    `copied` has those of the `requested` indexes whose values were worth a copy.
+    """
+
+    requested: list[str]
+    copied: list[str]
+    start: int
+    sections: tuple[int, int]
+
+
 class RunDescription(msgspec.Struct, array_like=True, frozen=True, kw_only=True, gc=False):
     """Describes one run file. Time bounds are inclusive, and (0, -1) if it is empty.
 
@@ -82,6 +94,8 @@ class RunDescription(msgspec.Struct, array_like=True, frozen=True, kw_only=True,
     writers: Sequence[tuple[bool, int | str, str]] | None = None
     """The `decoding.outlines.Writer` tuples with which attributes were decoded. They need data format 8."""
     counts_all_faults: bool = False
+    series: SeriesLocation | None = None
+    """This needs data format 9."""
 
     @property
     def span(self) -> TimeRange:
@@ -235,9 +249,13 @@ class SplitManifest(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     def sha256(self) -> Mapping[str, str]:
         return {run.name: run.sha256 for run in self.runs}
 
-    def has_indexes(self, columns: Iterable[str]) -> bool:
-        """Return whether the runs have Bloom filters for all of these columns that they contain and can index."""
-        missing = {*columns}.difference(self.indexes)
+    def has_indexes(self, wanted: Schema | None) -> bool:
+        """Return whether the runs have a schema's Bloom filters and series copies, for the columns that they have."""
+        if wanted is None:
+            return True
+        missing = {*wanted.indexes}.difference(self.indexes)
+        for run in self.runs:
+            missing |= {*wanted.series}.difference(run.series.requested if run.series else ())
         return not missing or (schema := self.schema) is None or not schema.indexed_by(missing).indexes
 
     def has_field_ids(self, assigned: FieldIds | None) -> bool:

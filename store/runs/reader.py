@@ -16,7 +16,6 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
-from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from functools import partial, reduce
 from io import BytesIO
@@ -51,6 +50,7 @@ from .format import (
     LEDGER_KEY,
     LEDGER_PAGES_KEY,
     RECORD_COLUMNS,
+    ROW_NUMBER,
     TRAILER_BYTES,
     compute_digest,
     decode_metadata,
@@ -66,6 +66,7 @@ from .manifest import RunDescription, RunKind, SplitManifest
 from .metadata import RunMetadata
 from .parquet_schema import index_columns
 from .run_records import RunRecords
+from .series_reader import SeriesReader
 from .tick_copy import PAGES_BYTES_MAX, TickCopy
 from .timestamp_units import in_milliseconds
 from .writer import DIGEST_MASK, compute_sha256
@@ -75,8 +76,6 @@ if TYPE_CHECKING:
 
     from .predicate_pushdown import Conditions
 
-# A virtual column that `RunFile.blocks` provides: the row number in the file, as int64.
-ROW_NUMBER = "_row"
 # The estimated memory of one attribute in a summary.
 SUMMARY_BYTES = 512
 # Arrow begins to open a file by reading this much of its end.
@@ -108,6 +107,10 @@ class RunFile:
         self._columns = RunColumns(path, description.size_bytes, cache or DecodedCache(), remote)
         self._summary = description.summary
         self._span = description.span
+        location = description.series
+        self.series = (
+            SeriesReader(path.name, location, self._summary, self._columns) if location and location.copied else None
+        )
 
     @property
     def path(self) -> Path:
@@ -176,6 +179,8 @@ class RunFile:
             raise DamagedRunError(
                 f"{self._path.name}: the SHA-256 is {sha256}, but the manifest says {self._description.sha256}."
             )
+        if self.series is not None:
+            self.series.check()
         digest = count = 0
         for group in range(self.group_count):
             last: tuple[int, int, int] | None = None
@@ -320,10 +325,6 @@ class RunFile:
             return range(0)
         firsts, lasts = self._metadata.bounds
         return range(bisect_left(lasts, span.first_ms), bisect_left(firsts, span.end_ms))
-
-    def candidate_groups(self, span: TimeRange, conditions: Conditions) -> AbstractSet[int]:
-        """Return the row groups that may have matching events in `span`. Raises DamagedRunError."""
-        return {*self.prune(self.groups_in(span), conditions)}
 
     def prune(self, groups: Sequence[int], conditions: Conditions) -> Sequence[int]:
         """Return those of the row groups that may have matching events. Raises DamagedRunError."""
@@ -546,7 +547,7 @@ def open_split(
 
 
 def describe_run(path: Path) -> RunDescription:
-    """Build a run's description, except `mistyped`, from its file, for tools and repairs. Raises DamagedRunError."""
+    """Build a run's description, except `mistyped` and `series`, from its file. Raises DamagedRunError."""
     import pyarrow as pa
     import pyarrow.parquet as pq
 

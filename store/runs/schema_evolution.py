@@ -10,7 +10,6 @@ slower than with a stored column. Meanwhile `store.jobs.run_merge_job` rewrites 
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Sequence
-from collections.abc import Set as AbstractSet
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -127,10 +126,6 @@ class EvolvedRun:
 
     def prune(self, groups: Sequence[int], conditions: Conditions) -> Sequence[int]:
         return self._run.prune(groups, conditions.without(self._missing.attributes))
-
-    def candidate_groups(self, span: TimeRange, conditions: Conditions) -> AbstractSet[int]:
-        """Return the row groups that may match, ignoring conditions on attributes that are new or were redefined."""
-        return self._run.candidate_groups(span, conditions.without(self._missing.attributes))
 
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
         if self._missing.only(attributes) is None:

@@ -4,7 +4,7 @@ The order is: write, fsync the file, rename, fsync the directory. A crash leaves
 that name, and possibly a temporary file that the next attempt overwrites.
 
 Memory use is one row group, both as input and encoded: up to ROW_GROUP_EVENTS events, or about ROW_GROUP_BYTES_MAX
-bytes plus the batch that crosses that limit.
+bytes plus the batch that crosses that limit. A series copy adds one section (`series_writer`).
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -34,6 +34,7 @@ from ..limits.read_throttle import Throttle, no_throttle
 from ..model import summaries as aggregates
 from ..model.block_merge import get_key, is_sorted, slice_block
 from ..model.blocks import Block, BoolArray, Int64Array
+from ..model.dictionaries import encode_spans, make_table
 from ..model.field_ids import GUARD
 from ..model.schema import Schema
 from .format import (
@@ -50,6 +51,7 @@ from .format import (
     RunFooter,
     arrow_to_column,
     column_to_arrow,
+    column_to_spans,
     compute_digest,
     encode_metadata,
     extract_keys,
@@ -57,9 +59,10 @@ from .format import (
     pack_leaves,
     run_schema,
 )
-from .manifest import MistypedCount, RunDescription, RunKind, add_mistyped
+from .manifest import MistypedCount, RunDescription, RunKind, SeriesLocation, add_mistyped
 from .parquet_ids import attach_definitions, attach_ids, map_ids
 from .run_records import RunRecords
+from .series_writer import TEXT_BYTES_MAX, SeriesWriter
 from .timestamp_units import add_guard, in_milliseconds, with_time_unit
 
 if TYPE_CHECKING:
@@ -148,6 +151,7 @@ class RunWriter:
         self._intervals: list[Int64Array] = []
         self._summary = aggregates.empty(())
         self._indexes = () if schema is None else schema.indexes
+        self._series = SeriesWriter(schema.series, path.parent) if schema and schema.series else None
         self._stored_schema = self._make_stored_schema("us" if use_microseconds else "ms")
         self._sink, self._writer = self._open()
 
@@ -191,10 +195,7 @@ class RunWriter:
         )
         further = {key: encode_metadata(data) for key, data in (metadata or {}).items()}
         self._writer.add_key_value_metadata({FOOTER_KEY: footer.pack(), **further})
-        if attachment is None:
-            self._writer.close()
-        else:
-            self._close_with(attachment)
+        series = self._close_with(attachment)
         size, sha256 = self._sink.finish()
         self._temporary.rename(self._path)
         sync_folder(self._path.parent)
@@ -211,9 +212,10 @@ class RunWriter:
             mistyped=self._mistyped,
             counts_all_faults=self._mistyped is not None,
             writers=limit_writers(() if self._decoder is None else self._decoder.writers),
+            series=series,
         )
 
-    def _close_with(self, attachment: Path) -> None:
+    def _close_with(self, attachment: Path | None) -> SeriesLocation | None:
         # Arrow still has Bloom filters to write, whose positions must not change. Nothing refers to that of the footer.
         tail = self._sink.diverted = bytearray()
         self._writer.close()
@@ -221,9 +223,12 @@ class RunWriter:
         footer_bytes = measure_footer(tail)
         assert footer_bytes <= len(tail), "Arrow writes the footer when it closes the file"
         self._sink.write(bytes(tail[:-footer_bytes]))
-        with attachment.open("rb") as file:
-            shutil.copyfileobj(file, self._sink)
+        series = None if self._series is None else self._series.finish(cast("IO[bytes]", self._sink))
+        if attachment is not None:
+            with attachment.open("rb") as file:
+                shutil.copyfileobj(file, self._sink)
         self._sink.write(bytes(tail[-footer_bytes:]))
+        return series
 
     def _write(self, count: int) -> None:
         import pyarrow as pa
@@ -249,6 +254,8 @@ class RunWriter:
                 rows = rows.append_column(self._arrow_schema.field(name), column_to_arrow(column, self._types[name]))
         self._write_row_group(rows.select(self._arrow_schema.names))
         events = Block(keys.timestamps, keys.partitions, keys.offsets, columns)
+        if self._series is not None:
+            self._append_series(self._series, rows, events)
         leaves = [
             aggregates.summarize_block(slice_block(events, first, min(first + LEAF_EVENTS, count)), summarised)
             for first in range(0, count, LEAF_EVENTS)
@@ -259,6 +266,14 @@ class RunWriter:
         self._groups.append(
             FooterGroup(count, get_key(keys, 0), get_key(keys, count - 1), summary.pack(), pack_leaves(leaves))
         )
+
+    def _append_series(self, series: SeriesWriter, rows: "pa.Table", events: Block) -> None:
+        short = [name for name in self._types if rows.column(name).nbytes <= (TEXT_BYTES_MAX + 4) * len(events)]
+        columns = {
+            name: events.columns.get(name) or encode_spans(make_table(), [column_to_spans(rows.column(name))])
+            for name in dict.fromkeys([*short, *series.indexes])
+        }
+        series.append(Block(events.timestamps, events.partitions, events.offsets, columns))
 
     def _count_mistyped(self, is_mistyped: Mapping[str, BoolArray], keys: Block) -> None:
         if self._mistyped is not None:
@@ -318,6 +333,8 @@ class RunWriter:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if self._series is not None:
+            self._series.close()
         if not self._sink.is_finished:
             self._writer.close()
             self._sink.close()

@@ -107,6 +107,10 @@ def raw_batch(events: list[Trade]) -> pa.RecordBatch:
     )
 
 
+def keep_row_groups(run, conditions) -> set[int]:
+    return {*run.prune(range(run.group_count), conditions)}
+
+
 def sort_keys(block: Block) -> list[tuple[int, int, int]]:
     return list(
         zip(block.timestamps.tolist(), block.partitions.tolist(), block.offsets.tolist(), strict=True),

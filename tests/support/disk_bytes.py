@@ -1,8 +1,11 @@
 """Searches the files of a data directory for a byte string, including the compressed data of packs and runs."""
 
+import re
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
+import cramjam
 import pyarrow.parquet as pq
 
 from store.packs.names import PACK_SUFFIX
@@ -28,3 +31,11 @@ def _contents(path: Path) -> Iterator[bytes]:
     if path.name.endswith(".parquet"):
         for column in pq.read_table(path).itercolumns():
             yield repr(column.to_pylist()).encode()
+        yield from iter_series_frames(path)
+
+
+def iter_series_frames(path: Path) -> Iterator[bytes]:
+    """Decompress the frames and directories of a series copy without a manifest. A CRC and a frame follow each."""
+    for part in re.split(b"(?=\\x28\xb5\x2f\xfd)", path.read_bytes()):
+        with suppress(cramjam.DecompressionError):
+            yield bytes(cramjam.zstd.decompress(part[:-4]))

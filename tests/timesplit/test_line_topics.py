@@ -27,6 +27,7 @@ async def run(nodes, *arguments):
     environment = {"TIMESPLIT_HTTP": nodes.addresses[1][1]}
     result = await asyncio.to_thread(CliRunner().invoke, program, arguments, env=environment, catch_exceptions=False)
     assert result.exit_code == 0, result.output
+    return result.stdout
 
 
 async def query(nodes, column="used", topic="t"):
@@ -77,6 +78,21 @@ async def test_propose_sets_the_format_and_queries_warn_of_records_that_are_not_
         _, (warning, _) = await query(nodes)
         assert (warning["problem"], warning["offset"]) == ("unreadable", 3)
         assert "'full' is not a valid field value" in warning["cause"]
+
+
+async def test_the_proposed_index_works_and_its_series_copy_is_restored(tmp_path):
+    async with backup_nodes(tmp_path) as nodes:
+        await nodes.http("POST", "/topics", {"name": "t", "partitions": 1})
+        await produce(nodes, *(make_line(number % 10) for number in range(100)))
+        (line,) = (one for one in (await run(nodes, "topics", "propose", "t")).splitlines() if "--indexes" in one)
+        assert "half" in line
+        await run(nodes, *shlex.split(line.partition("run: timesplit")[2]))
+        await nodes.seal(nodes.node(1).topics.get("t"))
+        await nodes.backup()
+        await nodes.restore("t", "restored")
+        assert nodes.node(1).topics.get("restored").schema.series == ("cpu",)
+        found = await nodes.http("GET", "/topics/restored/aggregate", format="json", agg="count", where="cpu='3'")
+        assert found["rows"][0]["count"] == found["meta"]["plan"]["events"] == 10
 
 
 async def test_inserts_and_loads_store_lines_as_they_are_written(tmp_path):

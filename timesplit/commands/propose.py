@@ -65,6 +65,11 @@ def _show_proposal(topic: str, found: Row, *, is_applied: bool) -> None:
         click.echo(f"The values are InfluxDB line protocol, which needs the setting value.format={value_format}.")
     if time is not None:
         click.echo(f"The field {time['path']} looks like the event time (format {time['format']}).")
+    if (index := cast("Row | None", found.get("index"))) is not None:
+        click.echo(
+            f"An index on {index['name']} ({index['value_count']:,} sampled values) speeds up queries for one or a few"
+            f" of its values. {index['cost']} To add it, run: {index['command']}"
+        )
     if is_applied:
         if value_format:
             click.echo(f"Set value.format={value_format} on topic {topic}.")

@@ -23,6 +23,7 @@ from store.query.arrow_results import BATCH_BYTES, EventsStream, aggregate_table
 from store.query.edge_windows import aggregate_edge_windows
 from store.query.group_estimate import ALL_DIFFERENT, measure_diversity, measure_selectivity
 from store.query.planner import ScanPlan, data_span, intersect
+from store.query.series_access import reads_series
 from store.runs.predicate_pushdown import KEY, Conditions, column_type
 from store.runs.reader import RunFile
 
@@ -231,7 +232,9 @@ def _check_group_count(query: AggregateQuery, scan: ScanPlan) -> None:
     if (event_count := sum(counts.values())) - streamed_count <= DIVERSE_EVENTS_MAX:
         return
     run = max(counts, key=counts.__getitem__)
-    if counts[run] < BLOCK_EVENTS or not (row_groups := run.groups_in(query.span)):
+    conditions = Conditions(query.conditions, scan.schema)
+    has_few_events = counts[run] < BLOCK_EVENTS or reads_series(run, query.span, names, conditions)
+    if has_few_events or not (row_groups := run.groups_in(query.span)):
         return
     window_count, groups_max = 1, max(GROUPS_MIN, event_count * GROUP_SHARE_MAX)
     if (windows := make_windows(query)) is not None:
@@ -255,9 +258,7 @@ def _check_group_count(query: AggregateQuery, scan: ScanPlan) -> None:
         per_window = share * event_count / window_count
         return window_count * max(one.estimate_values(per_window) for one in columns) > groups_max
 
-    if has_many_groups(1) and has_many_groups(
-        measure_selectivity(run, query.span, Conditions(query.conditions, scan.schema))
-    ):
+    if has_many_groups(1) and has_many_groups(measure_selectivity(run, query.span, conditions)):
         raise NotPushableError("DuckDB is faster for groups of so many different values")
 
 

@@ -362,6 +362,7 @@ class TopicHistory:
         self.unlisted: Sequence[SplitManifest] = ()
         self.unevicted: Sequence[SplitManifest] = ()
         self.splits: Sequence[HistoricSplit] = ()
+        self._firsts_ms = np.empty(0, np.int64)
         self.damaged: set[int] = set()
         self.lost: Mapping[int, LostSplit] = {}
         self.borrowed: dict[int, HistoricSplit] = {}
@@ -529,6 +530,16 @@ class TopicHistory:
             self.borrowed[manifest.number] = split
         return self.borrowed.get(manifest.number)
 
+    def select_splits(self, span: TimeRange) -> list[HistoricSplit]:
+        """Return the splits that may overlap a time range, and the newest one, without visiting the others.
+
+        A split has no event above its watermark, but late events can make any later split overlap the range.
+        """
+        splits = self.splits
+        first = bisect_left(splits, span.first_ms, key=lambda one: one.last_tick.watermark_ms)
+        numbers: list[int] = np.flatnonzero(self._firsts_ms[first:-1] < span.end_ms).tolist()
+        return [*(splits[first + number] for number in numbers), *splits[-1:]]
+
     def pin(self) -> Pin:
         """Pin the local runs that are open now, and those that are opened until `Pin.narrow` is called."""
         return self._files.pin(self._topic_id)
@@ -549,6 +560,7 @@ class TopicHistory:
         for run in (run for split in {*self.splits}.difference(splits) for run in split.opened.runs):
             run.release_descriptors()
         self.splits = splits
+        self._firsts_ms = np.array([one.span.first_ms for one in splits], np.int64)
         self._files.set_open(self._topic_id, {one.manifest.number: one.manifest for one in self.stored})
 
     def find_sealed_end(self, partition: int) -> int | None:

@@ -288,10 +288,9 @@ class RunMerger:
 
     def _find_incomplete(self, topic: StreamTopic, manifests: Sequence[SplitManifest]) -> Sequence[SplitManifest]:
         """Return a list with the newest manifest that lacks an index or requested field ids, or an empty list."""
-        indexes = () if topic.schema is None else topic.schema.indexes
         needs_ids = topic.topic_id in self._id_requests
         for one in reversed(manifests):
-            if not one.has_indexes(indexes) or (needs_ids and not one.has_field_ids(topic.field_ids)):
+            if not one.has_indexes(topic.schema) or (needs_ids and not one.has_field_ids(topic.field_ids)):
                 return [one]
         return []
 
@@ -374,6 +373,7 @@ class RunMerger:
             erased=erased or {},
             schema_text=schema_text,
             indexes=indexes,
+            series=[] if topic.schema is None else list(topic.schema.series),
             field_ids=topic.select_field_ids(None) if drops_attributes else field_ids,
             drops_attributes=drops_attributes,
             reads_header_ids=schema is not None and schema.reads_header_ids,

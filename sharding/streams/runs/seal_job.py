@@ -127,6 +127,7 @@ class SplitToSeal:
             schema_text=None if schema is None else schema.schema_text(),
             aggregates_text="[]" if schema is None else schema.aggregates_text(),
             indexes_text="[]" if schema is None else schema.indexes_text(),
+            series=[] if schema is None else list(schema.series),
             reads_header_ids=schema is not None and schema.reads_header_ids,
             reads_lines=schema is not None and schema.reads_lines,
             folder=str(main.parent),

@@ -9,7 +9,7 @@ from raft.formats import CURRENT_RELEASE, Release
 from sharding.api.topics import NewTopic
 from sharding.errors import InvalidConfigError, InvalidRequestError
 from sharding.services.alter_topic import TopicChanges, alter_topic
-from sharding.topics.configs import INDEXES_MIN_FORMAT
+from sharding.topics.configs import INDEXES_MIN_FORMAT, SERIES, SERIES_MIN_FORMAT
 from store.model.queries import AggregateQuery, Condition, Function, Measure
 from store.model.schema import Schema
 from tests.sharding.cluster.test_format_version import MixedCluster
@@ -43,7 +43,7 @@ async def test_runs_get_an_index_while_events_arrive(tmp_path: Path) -> None:
         read, skipped = await count_row_groups(node)
         assert (read >= 3, skipped) == (True, 0)
 
-        topic = await alter_topic(node.node, "t", TopicChanges(indexes=["_key", "word"]))
+        topic = await alter_topic(node.node, "t", TopicChanges(indexes=["_key", "word"], configs={SERIES: "[]"}))
         assert topic.schema.indexes == ("_key", "word")
         assert node.services.topics.by_id[topic.topic_id.bytes].live is live, "The live index must not be rebuilt."
         assert [split.has_schema for split in node.node.streams.get("t").splits()] == [False, False, False, True]
@@ -76,8 +76,12 @@ async def test_removing_an_attribute_removes_its_index(tmp_path: Path) -> None:
         await alter_topic(node.node, "t", TopicChanges(indexes=["n", "word"]))
         topic = await alter_topic(node.node, "t", TopicChanges(schema={"word": None, "n": "as number"}))
         assert (topic.schema.indexes, topic.configs["indexes"]) == (("number",), '["n"]')
+        assert (topic.schema.series, topic.configs[SERIES]) == (("number",), '["n"]')
+        for wrong in ('["x"]', "n"):
+            with pytest.raises(InvalidConfigError, match=SERIES):
+                await alter_topic(node.node, "t", TopicChanges(configs={SERIES: wrong}))
         topic = await alter_topic(node.node, "t", TopicChanges(indexes=[]))
-        assert "indexes" not in topic.configs
+        assert not {"indexes", SERIES} & {*topic.configs}
         with pytest.raises(InvalidRequestError, match="'indexes' cannot be combined with schema"):
             await alter_topic(node.node, "t", TopicChanges(indexes=["n"], configs={"indexes": '["x"]'}))
         topic = await alter_topic(node.node, "t", TopicChanges(configs={"indexes": '["x"]'}))
@@ -95,5 +99,24 @@ async def test_indexes_become_available_when_the_last_node_is_upgraded() -> None
         await cluster.restart(3, CURRENT_RELEASE)
         await cluster.until(lambda: cluster.node(1).shard_access.may_use(INDEXES_MIN_FORMAT))
         assert (await cluster.node(1).topic_admin.create_topic(wanted)).schema.indexes == ("a",)
+    finally:
+        await cluster.close()
+
+
+async def test_an_index_from_before_the_upgrade_gets_a_series_copy_only_on_request() -> None:
+    cluster = MixedCluster()
+    cluster.releases[3] = Release("old", CURRENT_RELEASE.lowest, SERIES_MIN_FORMAT - 1)
+    schema = Schema.of({"a": "long", "b": "string"}, (), ["a"])
+    try:
+        await cluster.start(1, 2, 3)
+        node = cluster.node(1)
+        assert SERIES not in (await node.topic_admin.create_topic(NewTopic(name="t", schema=schema))).configs
+        with pytest.raises(InvalidConfigError, match="data format 9"):
+            await alter_topic(node, "t", TopicChanges(configs={SERIES: '["a"]'}))
+        await cluster.restart(3, CURRENT_RELEASE)
+        await cluster.until(lambda: node.shard_access.may_use(SERIES_MIN_FORMAT))
+        assert (await alter_topic(node, "t", TopicChanges(indexes=["a", "b"]))).schema.series == ("b",)
+        assert (await alter_topic(node, "t", TopicChanges(configs={SERIES: '["a"]'}))).schema.series == ("a",)
+        assert (await node.topic_admin.create_topic(NewTopic(name="new", schema=schema))).schema.series == ("a",)
     finally:
         await cluster.close()

@@ -1,8 +1,11 @@
 """A proposal has the fields of the user's data."""
 
+import pytest
+
 from store.inspection.located_records import SampledRecord
 from store.inspection.proposal import propose
 from store.inspection.samples import Sample
+from store.model.schema import Schema
 from tests.support.registry_fixtures import make_record, registered
 
 
@@ -10,3 +13,20 @@ def test_the_metadata_of_faust_records_is_not_proposed(tmp_path):
     value = b'{"__op": "c", "geo": {"x": 1, "__faust": {"ns": "app.Geo"}}, "__faust": {"ns": "app.Order"}}'
     proposal = propose("orders", None, Sample([SampledRecord(0, make_record(value))], registered(tmp_path, {})))
     assert ([one.name for one in proposal.attributes], proposal.omitted) == (["__op", "geo.x"], 0)
+
+
+@pytest.mark.parametrize(
+    ("template", "name"),
+    [
+        ('cpu,rack=r{few},host=h{unique} note="n{unique}",load=1', "host"),
+        ('{{"trace": "t{unique}", "device": {{"id": {few}}}, "kind": "a"}}', "device.id"),
+        ('{{"trace": "t{unique}", "count": {few}}}', None),
+    ],
+)
+def test_the_attribute_of_a_series_is_suggested_as_an_index(template, name):
+    values = [template.format(unique=number, few=number % 12).encode() for number in range(48)]
+    proposal = propose("t", None, sample := Sample([SampledRecord(0, make_record(one)) for one in values]))
+    assert (proposal.index and proposal.index.name) == name
+    assert name is None or proposal.index.command.endswith(f"--indexes {name}")
+    assert "--indexes" not in proposal.command
+    assert propose("t", Schema.of({"a": "long"}, (), ["a"]), sample).index is None

@@ -31,7 +31,16 @@ from store.runs.manifest import RunKind
 from store.runs.predicate_pushdown import Conditions
 from store.runs.reader import RunFile, describe_run
 from store.runs.writer import to_intervals, write_run
-from tests.store.history import SCHEMA, Trade, column_values, in_order, make_trades, raw_batch, sort_keys
+from tests.store.history import (
+    SCHEMA,
+    Trade,
+    column_values,
+    in_order,
+    keep_row_groups,
+    make_trades,
+    raw_batch,
+    sort_keys,
+)
 
 pytestmark = pytest.mark.usefixtures("twin")
 
@@ -176,7 +185,7 @@ def test_intervals_are_exactly_the_offsets_of_the_run(run, events):
 
 def test_row_groups_whose_summary_cannot_match_are_left_out(run, events):
     first_ms = events[-1].timestamp_ms - 20
-    groups = run.candidate_groups(ALL_TIME, Conditions([Condition("at", ">=", first_ms)], SCHEMA))
+    groups = keep_row_groups(run, Conditions([Condition("at", ">=", first_ms)], SCHEMA))
     found = [place for block in run.blocks(ALL_TIME, [], groups) for place in sort_keys(block)]
     assert 0 < len(found) < len(events) // 2
     assert {event.sort_key for event in events if (event.at or 0) >= first_ms} <= set(found)
@@ -437,7 +446,7 @@ def test_a_cached_footer_does_not_keep_the_file_of_a_released_run_open(run, tmp_
 def test_a_footer_is_freed_without_the_garbage_collector(run):
     reader = RunFile(run.path, run.description)
     assert [*reader.blocks(ALL_TIME, NAMES)]
-    assert reader.candidate_groups(ALL_TIME, Conditions([Condition("qty", ">", 0)], SCHEMA))
+    assert keep_row_groups(reader, Conditions([Condition("qty", ">", 0)], SCHEMA))
     reader.has_nulls(["qty"])
     reader.rows(np.array([1]), ["_value"])
     assert not any(isinstance(one, pq.ParquetSchema) for one in gc.get_referents(reader._columns.file.metadata))

@@ -19,7 +19,7 @@ from store.runs.manifest import RunKind
 from store.runs.predicate_pushdown import OPERATORS, Conditions
 from store.runs.reader import RunFile
 from store.runs.writer import write_run
-from tests.store.history import SCHEMA, Trade, in_order, make_trades, raw_batch
+from tests.store.history import SCHEMA, Trade, in_order, keep_row_groups, make_trades, raw_batch
 from tests.support.tiers import example_count
 
 INDEXED = SCHEMA.indexed_by(["symbol", "qty", "price", "at", "_key"])
@@ -71,7 +71,7 @@ def test_no_row_group_with_a_matching_event_is_pruned(
     sign = data.draw(st.sampled_from(["=", "!="] if value is None else [*OPERATORS, "=", "="]))
     conditions = Conditions([Condition(name, sign, operand)], SCHEMA)
     for run in runs:
-        assert run.candidate_groups(ALL_TIME, conditions) >= matching_row_groups(run, conditions)
+        assert keep_row_groups(run, conditions) >= matching_row_groups(run, conditions)
 
 
 @given(
@@ -89,7 +89,7 @@ def test_every_stored_value_is_found(tmp_path_factory, texts, numbers, doubles, 
     for name, values in {**columns, "_key": list(map(key_to_str, keys))}.items():
         for value in values:
             conditions = Conditions([Condition(name, "=", value)], ODD)
-            assert run.candidate_groups(ALL_TIME, conditions) == matching_row_groups(run, conditions) == {0}
+            assert keep_row_groups(run, conditions) == matching_row_groups(run, conditions) == {0}
     run.close()
 
 
@@ -99,7 +99,7 @@ def test_lists_and_disjunctions_keep_the_row_groups_of_their_parts(events, runs)
     never = [Condition("symbol", ">", "T"), Condition("qty", "!=", None)]
 
     def kept(*filters) -> set[int]:
-        return set(runs[0].candidate_groups(ALL_TIME, Conditions(filters, SCHEMA)))
+        return set(keep_row_groups(runs[0], Conditions(filters, SCHEMA)))
 
     expected = set().union(*map(kept, parts))
     assert len(prices) <= len(expected) < runs[0].group_count // 2
@@ -129,13 +129,13 @@ def test_strings_are_pruned_by_min_and_max_without_an_index(tmp_path: Path, monk
     events = [event(at, None, t=None if at == 29 else f"{'abc'[at // 10]}{at % 10}") for at in range(30)]
     schema = Schema.of({"t": "string"})
     run = RunFile(tmp_path / "run", write_run(tmp_path / "run", RunKind.MAIN, schema, [raw_batch(events)]))
-    assert run.candidate_groups(ALL_TIME, Conditions([Condition("t", sign, text)], schema)) == groups
+    assert keep_row_groups(run, Conditions([Condition("t", sign, text)], schema)) == groups
 
 
 def test_a_value_that_no_column_can_hold_is_in_no_row_group(runs: tuple[RunFile, RunFile]) -> None:
     for condition in (Condition("qty", "=", 1 << 70), Condition("_key", "=", "\ud800")):
         conditions = Conditions([condition], SCHEMA)
-        assert runs[0].candidate_groups(ALL_TIME, conditions) == matching_row_groups(runs[1], conditions) == set()
+        assert keep_row_groups(runs[0], conditions) == matching_row_groups(runs[1], conditions) == set()
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ import pytest
 
 from store import kernel
 from store.limits.open_files import CachedFile
-from store.model.events import ALL_TIME, TimeRange
+from store.model.events import TimeRange
 from store.runs import writer as run_writer
 from store.runs.manifest import RunKind
 from store.runs.parquet_pages import NumericPageReader
@@ -20,7 +20,7 @@ from store.runs.predicate_pushdown import Condition, Conditions
 from store.runs.reader import RunFile
 from store.runs.timestamp_units import microsecond_columns
 from store.runs.writer import write_run
-from tests.store.history import SCHEMA, column_values, in_order, make_trades, raw_batch
+from tests.store.history import SCHEMA, column_values, in_order, keep_row_groups, make_trades, raw_batch
 
 EVENTS = in_order(make_trades(900, seed=3))
 NANOSECONDS = 1_700_000_000_000_000_000
@@ -71,7 +71,7 @@ def test_an_index_on_a_timestamp_finds_its_row_group(tmp_path, use_microseconds)
     run = make_run(tmp_path / "main.parquet", use_microseconds=use_microseconds)
     for row in (5, 450, 890):
         expected = next(one.at for one in EVENTS[row:] if one.at is not None)
-        assert row // 300 in run.candidate_groups(ALL_TIME, Conditions([Condition("at", "=", expected)], SCHEMA))
+        assert row // 300 in keep_row_groups(run, Conditions([Condition("at", "=", expected)], SCHEMA))
 
 
 @pytest.mark.parametrize(
