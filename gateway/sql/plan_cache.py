@@ -56,10 +56,11 @@ class DirectPlan:
     reads_attributes: bool
 
     def has_schema(self, schema: Schema | None) -> bool:
+        """Compare the declarations. A snapshot's schema also has topic settings, on which no plan depends."""
         own = self.topic_schema
         if own is schema or own is None or schema is None:
             return own is schema
-        return own == schema and [*own.attributes] == [*schema.attributes]
+        return schema.share_settings(own) == schema and [*own.attributes] == [*schema.attributes]
 
 
 class _Entry(NamedTuple):

@@ -177,7 +177,7 @@ class Schema:
         keys = {column: key for column, key in self.keys.items() if column in types}
         computed = {column: one for column, one in self.computed.items() if column in types}
         fields = {column: one for column, one in self.fields.items() if column in types}
-        return self._with_settings(Schema(types, (), keys, (), computed, fields)) if types else None
+        return self.share_settings(Schema(types, (), keys, (), computed, fields)) if types else None
 
     def indexed_by(self, columns: Iterable[str]) -> "Schema":
         """Return a copy whose indexes are those of `columns` that exist and can be indexed."""
@@ -192,7 +192,7 @@ class Schema:
     def with_lines(self, *, is_read: bool) -> "Schema":
         return replace(self, reads_lines=is_read)
 
-    def _with_settings(self, other: "Schema") -> "Schema":
+    def share_settings(self, other: "Schema") -> "Schema":
         """Return `other` with this schema's topic settings."""
         return replace(other, reads_header_ids=self.reads_header_ids, reads_lines=self.reads_lines)
 
@@ -253,7 +253,7 @@ class Schema:
     def _with_declarations(self, declarations: Mapping[str, Declaration]) -> "Schema":
         declared = {key: one.text for key, one in declarations.items()}
         aggregates, indexes = ([*map(self.key_of, columns)] for columns in (self.aggregates, self.indexes))
-        return self._with_settings(Schema.of(declared, aggregates, indexes))
+        return self.share_settings(Schema.of(declared, aggregates, indexes))
 
     def with_expanded_names(self) -> "Schema":
         """Return a copy in which each name such as `device.id` that has no `from` reads the path that it spells."""
@@ -273,7 +273,7 @@ class Schema:
                 # The NUL prefix cannot collide with a real attribute name.
                 types[column := f"\0{key}"] = operand.column_type
                 keys[column], fields[column] = key, operand
-        return self._with_settings(Schema(types, (), keys, fields=fields))
+        return self.share_settings(Schema(types, (), keys, fields=fields))
 
     @staticmethod
     def parse(schema_text: str, aggregates_text: str = "[]", indexes_text: str = "[]") -> "Schema":

@@ -65,6 +65,7 @@ async def test_a_cached_plan_follows_literals_names_and_schemas(tmp_path, monkey
         await check_long_statement(check, monkeypatch)
         await check_explain(sql)
         await check_names_and_schemas(sql, node)
+        await check_topic_settings(sql, node, monkeypatch)
         await check_bound(sql)
         await check_deadline(sql, monkeypatch)
 
@@ -116,6 +117,15 @@ async def check_names_and_schemas(sql, node):
         await admin.delete_topic(name)
     with pytest.raises(InvalidQueryError, match="no table"):
         await run_query(sql, text)
+
+
+async def check_topic_settings(sql, node, monkeypatch):
+    for name, configs in (("lines", {"value.format": "line"}), ("older", {"schema.ids.headers": "false"})):
+        topic = NewTopic(name=name, partitions=1, schema=Schema.of({"n": "long"}), configs=configs)
+        await node.node.topic_admin.create_topic(topic)
+        with monkeypatch.context() as patch:
+            patch.delattr(type(sql), "_run_in_duckdb")
+            assert (await run_query(sql, f"SELECT count(n) AS n FROM {name}")).to_pylist() == [{"n": 0}]
 
 
 async def check_bound(sql):
