@@ -25,8 +25,9 @@ UNITS_US: Final = {
 UNITS_MONTHS: Final = {"to_months": 1, "to_quarters": 3, "to_years": 12}
 INTERVAL_US_MAX: Final = 1 << 53
 TIMESTAMP_PATTERN: Final = re.compile(
-    r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?(?:Z|[+-]\d\d(?::\d\d)?)?)?", re.ASCII
+    r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?(?:Z| ?[+-]\d\d(?::?\d\d)?)?)?", re.ASCII
 )
+SPACED_OFFSET: Final = re.compile("^( *[0-9]+-[0-9]+-[0-9]+[ T][0-9:.]+) +([+-][0-9][0-9:]* *)$")
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 _LOCAL: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?Z?)?)?", re.ASCII)
 _INTERVAL: Final = re.compile(r"(\d{1,9}) ?([a-z]{3,}?)s?", re.ASCII)
@@ -160,15 +161,22 @@ def read_text(expression: Json, inputs: StatementInputs) -> str | None:
     if expression.get("class") == "PARAMETER":
         value = inputs.parameters.get(get_text(expression, "identifier"))
         return value if isinstance(value, str) else None
+    if expression.get("function_name") == "regexp_replace":  # `spaced_offsets.py` puts this around a parameter.
+        texts = [read_text(one, inputs) for one in get_arguments(expression)]
+        return texts[0] and remove_offset_space(texts[0]) if texts[1:] == [SPACED_OFFSET.pattern, r"\1\2"] else None
     kind, text = inputs.read_literal(expression)
     return text if kind == "STRING" else None
+
+
+def remove_offset_space(text: str) -> str:
+    return "".join(found.groups()) if (found := SPACED_OFFSET.match(text)) else text
 
 
 def _parse_text_us(text: str | None, pattern: re.Pattern[str]) -> int | None:
     if text is None or pattern.fullmatch(text) is None:
         return None
     try:
-        timestamp = datetime.fromisoformat(text)
+        timestamp = datetime.fromisoformat(remove_offset_space(text))
     except ValueError:
         return None
     return _to_epoch_us(timestamp)

@@ -18,6 +18,7 @@ from store.query.planner import PlanCounts, ScanPlan
 from .bindings import Binding
 from .plan_cache import DirectPlan
 from .pushdown.binding import BoundSelect
+from .pushdown.clocks import apply_event_time
 from .pushdown.plans import SelectPlan
 from .pushdown.results import build_layout, finish_rows, query_store
 from .result_schema import list_parameters
@@ -50,7 +51,7 @@ def build_direct_plan(
     layout = build_layout(select)
     return DirectPlan(
         # A cached plan must not keep the binding of every name alive.
-        select=replace(select, scope=replace(select.scope, binding=Binding(), columns={})),
+        select=replace(select, scope=replace(select.scope, binding=Binding(), columns={}), fallback=None),
         hidden=[(statement.tables[one.table], one) for one in select.scope.binding.hidden],
         layout=layout,
         paths=paths,
@@ -66,6 +67,7 @@ def build_direct_plan(
 
 def stream_rows(plan: DirectPlan, bound: BoundSelect, scan: ScanPlan) -> Iterator[pa.RecordBatch]:
     """Start a statement and return its batches. Blocks. Raises: NotPushableError."""
+    bound = apply_event_time(bound, scan)
     return finish_rows(bound, query_store(bound, scan, plan.layout), plan.layout.output_positions, plan.schema)
 
 

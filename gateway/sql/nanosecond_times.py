@@ -41,7 +41,7 @@ _IN_MICROSECONDS: Final = frozenset({
 })  # fmt: skip
 """The functions that fail on nanoseconds, or on a mix of them and zoned times."""
 _PRECISE: Final = "TIMESTAMP_NS"
-_ZONED: Final = "TIMESTAMP WITH TIME ZONE"
+ZONED: Final = "TIMESTAMP WITH TIME ZONE"
 _PRECISE_RANGE_US: Final = range(-(1 << 63) // 1_000, (1 << 63) // 1_000)
 PLANS_MAX: Final = 8
 """Each level of choices between times, as in `least(coalesce(a, b), c)`, needs another plan."""
@@ -76,7 +76,7 @@ def convert_times(draft: Draft) -> bool:
     names = {name.lower() for one in kinds for name, kind in one.items() if kind is AttributeType.TIMESTAMP_NS}
     if not names or (draft.statement.columns is not None and names.isdisjoint(draft.statement.columns)):
         return False
-    uses = [one for one in draft.binding.expressions if _list_operands(one)]
+    uses = [one for one in draft.binding.expressions if list_operands(one)]
     times = _find_times(uses, draft)
     changes = [change for one in uses for change in _list_changes(one, times, draft.inputs)]
     for operand, target in changes:
@@ -94,7 +94,7 @@ def _find_times(uses: list[Json], draft: Draft) -> dict[int, bool]:
             return draft.matches[column.table].plan.columns.get(column.stored.name) is AttributeType.TIMESTAMP_NS
         return column.stored is None or column.stored.kind is AttributeType.TIMESTAMP_NS
 
-    operands, times, computed = [one for use in uses for one in _list_operands(use)], dict[int, bool](), list[Json]()
+    operands, times, computed = [one for use in uses for one in list_operands(use)], dict[int, bool](), list[Json]()
     for one in operands:
         before_long_work()
         if (origins := draft.binding.list_origins(one)) and all(each.stored and is_precise(each) for each in origins):
@@ -111,12 +111,12 @@ def _find_times(uses: list[Json], draft: Draft) -> dict[int, bool]:
     }
     compared = {id(one): "VARCHAR" for use in uses if not _is_choice(use) for one in list_alike(use)}
     if types := draft.find_types(computed, compared, zoned):
-        computed = [one for one in computed if types.get(id(one)) == _ZONED]
+        computed = [one for one in computed if types.get(id(one)) == ZONED]
         times |= dict.fromkeys(map(id, computed), False)
     planned = None
     for _ in range(PLANS_MAX):
         choices = [own for own in map(list_alike, filter(_is_choice, uses)) if any(times.get(id(one)) for one in own)]
-        casts = dict.fromkeys(times, _ZONED) | compared | {id(one): _PRECISE for own in choices for one in own}
+        casts = dict.fromkeys(times, ZONED) | compared | {id(one): _PRECISE for own in choices for one in own}
         if casts == planned:
             break
         times |= {number: True for number, kind in draft.find_types(computed, casts).items() if kind == _PRECISE}
@@ -126,7 +126,7 @@ def _find_times(uses: list[Json], draft: Draft) -> dict[int, bool]:
 
 def _list_changes(use: Json, times: Mapping[int, bool], inputs: StatementInputs) -> list[tuple[Json, str]]:
     """Return the operands of an expression that need a conversion, each with its macro or its type."""
-    name, operands = get_function(use), _list_operands(use)
+    name, operands = get_function(use), list_operands(use)
     own, others = [one for one in operands if id(one) in times], [one for one in operands if id(one) not in times]
     if name == "timezone":
         # `AT TIME ZONE 'UTC'` is the usual way to give such a time its zone, and is right as it is.
@@ -144,7 +144,7 @@ def _list_changes(use: Json, times: Mapping[int, bool], inputs: StatementInputs)
     ]
 
 
-def _list_operands(use: Json) -> list[Json]:
+def list_operands(use: Json) -> list[Json]:
     return (
         get_arguments(use) if (name := get_function(use)) in _IN_MICROSECONDS or name == "timezone" else list_alike(use)
     )

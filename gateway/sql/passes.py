@@ -19,6 +19,7 @@ from .nanosecond_times import admit_far_times, convert_times
 from .numeric_text import keep_fractions, keep_joined_fractions, reject_rounded_text
 from .parser import make_select
 from .pushdown.rewriting import push_down
+from .spaced_offsets import accept_spaced_offsets
 from .tie_breaking import break_ties, nest_sorted_unions, order_first_and_last
 
 
@@ -42,6 +43,7 @@ PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
     (admit_far_times, Purpose.DESCRIBE | Purpose.RUN),
     # DuckDB may be unable to bind the statement until its times are converted, so other users of types follow.
     (convert_times, ~Purpose.DEFINE),
+    (accept_spaced_offsets, ~Purpose.STEP),
     (read_header_members, _ALWAYS),
     (keep_fractions, ~Purpose.STEP),
     (keep_joined_fractions, Purpose.RUN),

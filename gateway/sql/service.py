@@ -64,6 +64,7 @@ from .postgres.dialect import PostgresDialect
 from .postgres.macros import define_macros, list_macros
 from .process import SqlConnection
 from .pushdown.binding import bind_plan
+from .pushdown.clocks import ClockError
 from .pushdown.constants import Constants
 from .pushdown.plans import EVENT_ORDER, NotPushableError
 from .pushdown.rewriting import compute_constant
@@ -170,8 +171,8 @@ class SqlService:
             if found is not None:
                 try:
                     result = await self._run_in_store(*found, request)
-                except NotPushableError:
-                    result, may_push_down = None, False
+                except NotPushableError as error:
+                    result, may_push_down = None, isinstance(error, ClockError)
                 if result is not None:
                     return result
             analyzed = analyzed or await self._parse_statement(text, requester, executor, inputs, dialect=dialect)

@@ -24,6 +24,7 @@ from store.query.block_access import scan_unordered
 from store.query.planner import ScanPlan, intersect
 from store.query.prefetch import iter_prefetched
 from store.query.series_access import reads_series
+from store.query.time_attributes import narrow_filter
 from store.runs.format import run_schema
 from store.runs.predicate_pushdown import Conditions
 from store.runs.reader import RunFile
@@ -95,11 +96,13 @@ class TopicTable:
         named = dict(zip(columns, names, strict=True))
         needed = {named[one] for one in columns if projection is None or one.lower() in projection}
         self.streamed = StreamedSources(scan, others, {one: named[one] for one in self.columns}, needed, span)
-        self._span = span
+        self._scan, self._span = scan, span
 
     def restrict(self, span: TimeRange, conditions: Sequence[Filter]) -> None:
         """Allow the table to omit events outside a time range, and those that fail the conditions."""
-        self.streamed.span, self.streamed.conditions = intersect(self._span, span), conditions
+        span, conditions, _ = narrow_filter(self._scan, intersect(self._span, span), conditions)
+        self.files = [one for one in self.files if not intersect(one.span, span).is_empty]
+        self.streamed.span, self.streamed.conditions = span, conditions
         adopted = self.streamed.adopt_series(self.files)
         self.files = [one for one in self.files if one not in adopted]
 

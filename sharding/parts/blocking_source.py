@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING
 
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery
+from store.model.time_agreement import Agreement
 from store.query.planner import intersect
 from store.query.remote_source import RemoteSource
 
 from ..runtime.loop_bridge import LoopBridge
-from .messages import Extent
+from .messages import Extent, LocateTimes
 from .topic_read import TopicRead
 
 if TYPE_CHECKING:
@@ -38,6 +39,9 @@ class BlockingSource(RemoteSource):
 
     def aggregate(self, query: AggregateQuery, group_bytes_max: int | None) -> pa.Table:
         return self._bridge.run(partial(self._read.aggregate, query, group_bytes_max))
+
+    def locate_times(self, name: str, values: TimeRange, span: TimeRange) -> tuple[Agreement, TimeRange]:
+        return self._bridge.run(partial(self._read.locate_times, LocateTimes(name, values, span)))
 
     def estimate(self, span: TimeRange) -> int:
         if intersect(span, self.span).is_empty:

@@ -65,7 +65,16 @@ class FindMistyped(msgspec.Struct, array_like=True, frozen=True, tag=5):
     columns: Sequence[str]
 
 
-Operation = ReadEvents | Aggregate | FindOffsets | CountEvents | FindMistyped
+class LocateTimes(msgspec.Struct, array_like=True, frozen=True, tag=6):
+    """Returns the result of `store.query.time_attributes.locate_times`. It needs `LOCATE_TIMES_MIN_FORMAT`."""
+
+    name: str
+    values: TimeRange
+    span: TimeRange
+
+
+LOCATE_TIMES_MIN_FORMAT: Final = 9
+Operation = ReadEvents | Aggregate | FindOffsets | CountEvents | FindMistyped | LocateTimes
 
 
 class Extent(msgspec.Struct, array_like=True, frozen=True):

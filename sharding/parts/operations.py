@@ -23,10 +23,11 @@ from store.query.event_executor import ARRIVAL_EVENTS_MAX, CURSOR_FORMAT, EventC
 from store.query.partial_executor import aggregate_partial
 from store.query.planner import PlanCounts, ScanPlan, count_in, data_span
 from store.query.remote_source import read_event_keys
+from store.query.time_attributes import locate_times
 
 from ..streams.consistency_levels import ReadableSnapshot
 from ..streams.stream import compute_offset_spans
-from .messages import Aggregate, CountEvents, Extent, FindOffsets, PartResponse, ReadEvents
+from .messages import Aggregate, CountEvents, Extent, FindOffsets, LocateTimes, PartResponse, ReadEvents
 from .query_codec import decode_aggregate_query, decode_events_query, encode_batches
 
 if TYPE_CHECKING:
@@ -88,7 +89,9 @@ class EventPages:
         )
 
 
-def execute(found: ReadableSnapshot, span: TimeRange, operation: Aggregate | FindOffsets | CountEvents) -> PartResponse:
+def execute(
+    found: ReadableSnapshot, span: TimeRange, operation: Aggregate | FindOffsets | CountEvents | LocateTimes
+) -> PartResponse:
     """Execute an operation with a single response. `span` is the time range of the snapshot."""
     plan = replace(found.view.reading, counts=PlanCounts())
     match operation:
@@ -96,6 +99,8 @@ def execute(found: ReadableSnapshot, span: TimeRange, operation: Aggregate | Fin
             data = _aggregate(plan, operation)
             if operation.bytes_max is not None and len(data) > operation.bytes_max:
                 return PartResponse(data=b"", has_more=True, counts=plan.counts, missing_schemas=())
+        case LocateTimes():
+            data = msgspec.msgpack.encode(locate_times(plan, operation.name, operation.values, operation.span))
         case FindOffsets():
             data = msgspec.msgpack.encode(compute_offset_spans(found.view, span))
         case CountEvents(span=counted):

@@ -22,6 +22,7 @@ from store.inspection.range_warnings import MistypedValues
 from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import AggregateQuery, EventsQuery
 from store.model.schema import Schema
+from store.model.time_agreement import Agreement
 from store.query.aggregate_executor import plan_grouping
 from store.query.arrow_results import get_last_key, to_aggregate_table
 from store.query.partial_executor import aggregate_partial, decode_partial, finish_partials, merge_partials
@@ -39,6 +40,7 @@ from ..streams.missing_schemas import LISTED_MAX
 from ..streams.query_snapshots import overlaps
 from ..streams.stream import StreamFactory
 from .messages import (
+    LOCATE_TIMES_MIN_FORMAT,
     READ_PART,
     USER_MIN_FORMAT,
     Aggregate,
@@ -46,6 +48,7 @@ from .messages import (
     Extent,
     FindMistyped,
     FindOffsets,
+    LocateTimes,
     OpenedRead,
     OpenRequest,
     Operation,
@@ -263,6 +266,14 @@ class TopicRead:
 
     async def count_events(self, span: TimeRange | None = None) -> Extent:
         return merge_extents(await self._call_all(CountEvents(span), span or ALL_TIME))
+
+    async def locate_times(self, request: LocateTimes) -> tuple[Agreement, TimeRange]:
+        is_supported = self._coordinator.node.may_use(LOCATE_TIMES_MIN_FORMAT)
+        if not (is_supported and (responses := await self._call_all(request, request.span))):
+            return Agreement.NONE, request.span
+        found = [msgspec.msgpack.decode(one.data, type=tuple[Agreement, TimeRange]) for one in responses]
+        first_ms, end_ms = min(one.first_ms for _, one in found), max(one.end_ms for _, one in found)
+        return min(one for one, _ in found), TimeRange(first_ms=first_ms, end_ms=end_ms)
 
     async def find_mistyped(self, schema: Schema, columns: Sequence[str]) -> list[MistypedValues]:
         """Collect the mistyped values of decoded columns from the parts whose manifests do not rule them out."""

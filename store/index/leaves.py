@@ -29,6 +29,7 @@ from ..model.summaries import (
     summarize_column,
     two_sum,
 )
+from ..model.time_agreement import TimeProfile
 
 NODE_LEAVES: Final = 64
 ROWS_MIN: Final = 16
@@ -80,6 +81,7 @@ class LeavesView:
     nodes: Mapping[str, Rows]
     # Filled on demand, and shared by all views of the same leaves.
     known_strings: dict[str, LeafStrings]
+    known_times: dict[str, tuple[int, TimeProfile]]
     extents: LeafExtents
 
     @property
@@ -128,6 +130,7 @@ class Leaves:
         "_nodes",
         "_partition",
         "_strings",
+        "_times",
         "_view",
     )
 
@@ -139,6 +142,7 @@ class Leaves:
         self._node_count = 0
         self._view: LeavesView | None = None
         self._strings: dict[str, LeafStrings] = {}
+        self._times: dict[str, tuple[int, TimeProfile]] = {}
         self._bounds = np.zeros(rows, BOUNDS)
         self._extents = LeafExtents([], [], [0])
         self._leaves: dict[str, Rows] = {name: np.zeros(rows, dtype) for name, dtype in dtypes.items()}
@@ -164,6 +168,7 @@ class Leaves:
             {name: rows[:count] for name, rows in self._leaves.items()},
             {name: rows[:nodes] for name, rows in self._nodes.items()},
             self._strings,
+            self._times,
             self._extents,
         )
         return self._view

@@ -40,6 +40,7 @@ from ..model.summaries import (
     summarize_numbers,
     with_edges,
 )
+from ..model.time_agreement import NO_TIMES, TimeProfile, profile_times
 from ..records.picker import PartsReader
 from .leaves import LeafStrings, Leaves, LeavesView, row_dtype
 from .tail import Tail, repeat_partition
@@ -59,6 +60,7 @@ LEAF_ARRAY_BYTES: Final = 400
 LISTED_STRINGS_MAX: Final = 1 << 17
 # Merging dictionaries with this many strings takes about a millisecond.
 QUICK_STRINGS_MAX: Final = 1 << 15
+QUICK_LEAVES_MAX: Final = 16
 
 # The item size of long, timestamp and double columns. Other types have no sums.
 NUMBER_BYTES: Final = 8
@@ -169,6 +171,16 @@ class IndexSnapshot:
         """Return the dictionary of a string attribute if all blocks have the same one."""
         known = self._find_strings(name)
         return None if known is None or len(known.dictionaries) != 1 else next(iter(known.dictionaries.values()))
+
+    def profile_times(self, name: str, cells_per_ms: int) -> TimeProfile:
+        """Describe a timestamp attribute. The result may also cover leaves that were appended since the snapshot."""
+        leaves = self._leaves
+        count, known = leaves.known_times.get(name, (0, NO_TIMES))
+        if new := leaves.blocks[count : leaves.count]:
+            if len(new) > QUICK_LEAVES_MAX:
+                before_long_work()
+            leaves.known_times[name] = leaves.count, (known := profile_times(new, name, cells_per_ms, known))
+        return profile_times([run for run, _, _ in self._recent], name, cells_per_ms, known)
 
     def _find_strings(self, name: str) -> LeafStrings | None:
         if name not in self._tail.columns or self._tail.columns[name].values.dtype != np.int32:

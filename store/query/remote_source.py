@@ -23,6 +23,7 @@ from ..model import summaries
 from ..model.blocks import BLOCK_EVENTS, Block, Column, Int32Array, Int64Array
 from ..model.events import ALL_TIME, Record, TimeRange
 from ..model.queries import AggregateQuery, AnyOf, Condition, EventsQuery
+from ..model.time_agreement import Agreement
 from ..runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
 if TYPE_CHECKING:
@@ -49,6 +50,11 @@ class RemoteSource(ABC):
     @abstractmethod
     def estimate(self, span: TimeRange) -> int:
         """Estimate the number of events in a time range. The result is 0 only if there are none."""
+
+    def locate_times(self, name: str, values: TimeRange, span: TimeRange) -> tuple[Agreement, TimeRange]:
+        """See `time_attributes.locate_times`. This result is valid for any events."""
+        del name, values
+        return Agreement.NONE, span
 
     def blocks(self, span: TimeRange, attributes: Sequence[str]) -> Iterator[Block]:
         for batch in self.read_events(EventsQuery(span=span, columns=attributes)):

@@ -23,6 +23,7 @@ from ..model.field_ids import FieldIds, omit_guard, select_ids
 from ..model.schema import Schema
 from ..model.summaries import Summary
 from ..model.ticks import LatePolicy, Tick
+from ..model.time_agreement import TimeProfile
 
 FORMAT: Final = 1
 MISTYPED_COUNTS_FROM: Final = 8
@@ -96,6 +97,8 @@ class RunDescription(msgspec.Struct, array_like=True, frozen=True, kw_only=True,
     counts_all_faults: bool = False
     series: SeriesLocation | None = None
     """This needs data format 9."""
+    times: dict[str, TimeProfile] = {}
+    """The profiles of the timestamp attributes. They need data format 9."""
 
     @property
     def span(self) -> TimeRange:
@@ -277,7 +280,7 @@ class SplitManifest(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
         runs: list[RunDescription] = []
         for run in self.runs:
             counts = run.mistyped and {key: one for key, one in run.mistyped.items() if split_key(key)[1] == key}
-            runs.append(msgspec.structs.replace(run, mistyped=counts, counts_all_faults=False))
+            runs.append(msgspec.structs.replace(run, mistyped=counts, counts_all_faults=False, times={}))
         return msgspec.structs.replace(self, runs=runs)
 
     def without_inspection(self) -> "SplitManifest":

@@ -41,6 +41,7 @@ from ..model.dictionaries import find_members
 from ..model.events import Record, TimeRange
 from ..model.fields import AttributeType
 from ..model.summaries import EMPTY_ATTRIBUTE, AttributeSummary, Edge, Summary, merge_attribute
+from ..model.time_agreement import Agreement, TimeProfile, profile_times
 from ..records.tables import Headers, RecordTable, table_to_records
 from .columns import TIMES, DecodedCache, RunBlock, RunColumns
 from .format import (
@@ -111,6 +112,7 @@ class RunFile:
         self.series = (
             SeriesReader(path.name, location, self._summary, self._columns) if location and location.copied else None
         )
+        self._times = {**description.times}
 
     @property
     def path(self) -> Path:
@@ -152,6 +154,16 @@ class RunFile:
     def is_full(self, attribute: str) -> bool:
         """Return True if the manifest shows that an attribute has no null. It has no summaries of text."""
         return self._summary.attributes.get(attribute, EMPTY_ATTRIBUTE).count == self.count
+
+    def profile_times(self, name: str, cells_per_ms: int, *, may_read: bool) -> TimeProfile:
+        """Describe a timestamp attribute. Before data format 9, only a scan, which is done once, shows an agreement."""
+        if name not in self._times:
+            known = self._summary.attributes[name]
+            bounds = int(known.min or 0) // cells_per_ms, int(known.max or 0) // cells_per_ms
+            if not (may_read and self.is_full(name) and bounds == (self._span.first_ms, self._span.end_ms - 1)):
+                return TimeProfile(Agreement.NONE, *bounds)
+            self._times[name] = profile_times(self.blocks(self._span, [name]), name, cells_per_ms)
+        return self._times[name]
 
     def find_null_groups(self, attributes: Sequence[str], groups: Iterable[int]) -> Iterator[int]:
         """Yield those of the row groups in which any of these attributes may have nulls. Raises DamagedRunError."""

@@ -37,6 +37,7 @@ from ..model.blocks import Block, BoolArray, Int64Array
 from ..model.dictionaries import encode_spans, make_table
 from ..model.field_ids import GUARD
 from ..model.schema import Schema
+from ..model.time_agreement import NO_TIMES, profile_times
 from .format import (
     BATCH_COLUMNS,
     FOOTER_KEY,
@@ -150,6 +151,7 @@ class RunWriter:
         self._groups: list[FooterGroup] = []
         self._intervals: list[Int64Array] = []
         self._summary = aggregates.empty(())
+        self._times = {name: NO_TIMES for name, one in self._types.items() if one.time_unit}
         self._indexes = () if schema is None else schema.indexes
         self._series = SeriesWriter(schema.series, path.parent) if schema and schema.series else None
         self._stored_schema = self._make_stored_schema("us" if use_microseconds else "ms")
@@ -210,6 +212,7 @@ class RunWriter:
             digest=digest,
             packed_summary=self._summary.pack(),
             mistyped=self._mistyped,
+            times=self._times,
             counts_all_faults=self._mistyped is not None,
             writers=limit_writers(() if self._decoder is None else self._decoder.writers),
             series=series,
@@ -256,6 +259,8 @@ class RunWriter:
         events = Block(keys.timestamps, keys.partitions, keys.offsets, columns)
         if self._series is not None:
             self._append_series(self._series, rows, events)
+        for name, known in self._times.items():
+            self._times[name] = profile_times([events], name, self._types[name].cells_per_ms, known)
         leaves = [
             aggregates.summarize_block(slice_block(events, first, min(first + LEAF_EVENTS, count)), summarised)
             for first in range(0, count, LEAF_EVENTS)

@@ -63,7 +63,10 @@ class Databases:
 
         Raises: TopicNotCreatedError, HttpError 400 (it has another format) or 503, ForbiddenError, ShardingError.
         """
-        topic = await self._node.topic_admin.find_topic(name) or await self._create(name, requester)
+        return self._check_format(await self._node.topic_admin.find_topic(name) or await self._create(name, requester))
+
+    def _check_format(self, topic: Topic) -> Topic:
+        name = topic.name
         if topic.is_internal:
             raise HttpError(400, f"{name!r} is a view or an internal topic, which is read-only. Choose another name.")
         check_not_materialized(topic, "write to")
@@ -80,7 +83,15 @@ class Databases:
             )
         return topic
 
-    async def _create(self, name: str, requester: Requester) -> Topic:
+    async def check_topic(self, name: str, requester: Requester) -> None:
+        """Raise the errors of `ensure_topic` without creating anything."""
+        if (topic := await self._node.topic_admin.find_topic(name)) is not None:
+            self._check_format(topic)
+        else:
+            self._check_creation(name, requester)
+            self._check_limit(name)
+
+    def _check_creation(self, name: str, requester: Requester) -> None:
         if not self._node.topic_admin.auto_creates_topics:
             raise TopicNotCreatedError(name, "auto_create_topics is off")
         if name.startswith(RESERVED_PREFIXES):
@@ -88,6 +99,9 @@ class Databases:
                 400, f"Names that start with {' or '.join(RESERVED_PREFIXES)} are reserved. Choose another name."
             )
         check_topic_or_cluster(self._node.access, requester, Operation.CREATE, name)
+
+    async def _create(self, name: str, requester: Requester) -> Topic:
+        self._check_creation(name, requester)
         with anyio.move_on_after(CREATION_DEADLINE_S) as waiting:
             # Without the lock, concurrent requests would all pass the check of the limit.
             async with self._creation_lock:
@@ -96,11 +110,14 @@ class Databases:
                 return await self._node.topic_admin.find_topic(name) or await self._create_within_limit(name, requester)
         raise HttpError(503, f"Topic {name!r} was not created within {CREATION_DEADLINE_S:g} s. Retry later.")
 
-    async def _create_within_limit(self, name: str, requester: Requester) -> Topic:
+    def _check_limit(self, name: str) -> None:
         if (count := sum(reads_lines(one.configs) for one in self._node.topics.all())) >= self._topics_max:
             raise TopicNotCreatedError(
                 name, f"the cluster has {count} topics with line protocol and influx_topics_max is {self._topics_max}"
             )
+
+    async def _create_within_limit(self, name: str, requester: Requester) -> Topic:
+        self._check_limit(name)
         # `is_from_kafka` selects the retention that other auto-created topics have.
         request = NewTopic(name=name, partitions=NEW_TOPIC_PARTITIONS, configs=NEW_TOPIC_CONFIGS, is_from_kafka=True)
         principal, action = str(requester.principal), f"create topic {name!r}"

@@ -34,7 +34,6 @@ from .databases import Databases, TopicNotCreatedError
 from .parameters import (
     QUERY_NAMES,
     STATEMENT_BYTES_MAX,
-    UNSUPPORTED_STATEMENT,
     WRITE_V1_NAMES,
     WRITE_V2_NAMES,
     WRITE_V3_NAMES,
@@ -106,15 +105,16 @@ class InfluxEndpoints:
         media=("application/json",),
         other_statuses=(400, 401, 403, 500, 503),
         error_type=InfluxV1Problem,
-        descriptions={"q": "The SHOW DATABASES statement."},
+        descriptions={"q": "The statement."},
     )
     async def show_databases(self, request: Request) -> Response:
         """List the topics with line protocol with InfluxQL's SHOW DATABASES.
 
-        GET never creates a database, because any web page can make a browser send it.
+        GET never creates a database, because any web page can make a browser send it. CREATE DATABASE only checks, with
+        the permissions of POST, that the topic exists or that the first write can create it.
         """
-        if not is_show_databases(request.query_params.get("q", "")):
-            raise HttpError(400, UNSUPPORTED_STATEMENT)
+        if not is_show_databases(statement := request.query_params.get("q", "")):
+            return await self._create_database(request, statement)
         if request.headers.get("user-agent") == "Ruby" and "db" not in request.query_params:
             # Fluentd's plugin exits if the list lacks its database, but starts after an error. Its request does not
             # name the database, which its first write may create, or which may exist only as the topic DB.RP.
@@ -138,13 +138,17 @@ class InfluxEndpoints:
             statement = QueryParams(body).get("q") or request.query_params.get("q", "")
         if is_show_databases(statement):
             return self._list_databases(request)
+        return await self._create_database(request, statement)
+
+    async def _create_database(self, request: Request, statement: str) -> Response:
+        run = self._databases.ensure_topic if request.method == "POST" else self._databases.check_topic
         name = parse_create_database(statement)
         access = get_request_access(request)
         # An agent that may only write gets no error if its topic exists.
         if not access.may_describe(name):
             check_topic_or_cluster(self._node.access, access.requester, Operation.CREATE, name)
         try:
-            await self._databases.ensure_topic(name, access.requester)
+            await run(name, access.requester)
         except TopicNotCreatedError as error:
             # After 403, Telegraf stops sending the statement before each write.
             raise HttpError(403, str(error)) from error

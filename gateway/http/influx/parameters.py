@@ -29,7 +29,7 @@ UNITS_NS: Final = {
 """The nanoseconds in one unit of each precision. InfluxDB 1, 2 and 3 spell some of them differently."""
 STATEMENT_BYTES_MAX: Final = 8 * 1024
 UNSUPPORTED_STATEMENT: Final = (
-    "The only supported InfluxQL statements are SHOW DATABASES, and CREATE DATABASE sent with POST."
+    "The only supported InfluxQL statements are SHOW DATABASES and CREATE DATABASE."
     " To query points, use SQL at /api/v1/sql."
 )
 
@@ -80,11 +80,12 @@ def parse_create_database(statement: str) -> str:
     """
     if (found := _CREATE_DATABASE.fullmatch(statement.strip().removesuffix(";"))) is None:
         raise HttpError(400, UNSUPPORTED_STATEMENT)
-    if found["rest"].strip():
+    # Every topic has at least one replica.
+    if found["rest"].upper().split() not in ([], ["WITH", "REPLICATION", "1"]):
         raise HttpError(
             400,
-            "CREATE DATABASE takes only a name, and no WITH clause or further statement. To limit how long points are"
-            " kept, set the topic's retention.ms.",
+            "CREATE DATABASE takes only a name and WITH REPLICATION 1, and no other clause or further statement. To"
+            " limit how long points are kept, set the topic's retention.ms.",
         )
     return _make_topic_name(found["plain"] or found["quoted"], "")
 

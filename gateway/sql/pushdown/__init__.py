@@ -7,6 +7,7 @@ shows.
    WHERE with `filters.py` and time windows with `windows.py`. The resulting plan (`plans.py`) does not depend on the
    values of constants, so it can be cached.
 2. `binding.py` evaluates the constants (`constants.py`), and builds an `AggregateQuery` or an `EventsQuery`.
+   `clocks.py` then replaces timestamp attributes by the event time, as far as the snapshot allows.
 3. `results.py` runs that query, and converts its result to DuckDB's types.
 4. If only selecting, renaming, sorting and limiting remain, `results.py` does those too. Otherwise `rewriting.py`
    changes the SELECT to read the store's result, and DuckDB runs the statement.

@@ -119,6 +119,8 @@ def _evaluate_operands(comparison: Comparison, constants: Constants) -> Sequence
         return _evaluate_list(comparison, constants)
     if column.kind in {AttributeType.LONG, AttributeType.DOUBLE}:
         return constants.evaluate_numbers(comparison.operands, is_double=column.kind is AttributeType.DOUBLE)
+    if column.kind is AttributeType.TIMESTAMP_NS:
+        return [constants.evaluate_timestamp_ns(one) for one in comparison.operands]
     if column.kind is AttributeType.TIMESTAMP_US:
         return _evaluate_times_us(comparison, constants)
     if column.kind is AttributeType.TIMESTAMP:

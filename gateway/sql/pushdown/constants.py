@@ -6,8 +6,12 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Final, cast
 
-from ..constant_times import StatementInputs, fold_timestamp_us, get_cast_type
+from store.model.timestamps import format_nanoseconds
+
+from ..constant_times import StatementInputs, fold_timestamp_us, get_arguments, get_cast_type, read_text
+from ..expressions import get_function, make_string
 from ..syntax_tree import Json, get_node, get_nodes, get_text
+from ..time_macros import TO_BOUND
 from .plans import NotPushableError, WindowWidth
 
 Scalar = str | int | float | bool
@@ -36,6 +40,8 @@ _INTEGER_BITS: Final = {"SMALLINT": 15, "INT": 31, "INTEGER": 31, "BIGINT": 63, 
 _INTEGER: Final = re.compile(r"-?\d{1,19}", re.ASCII)
 _SHORT_INTEGER: Final = re.compile(r"-?\d{1,9}", re.ASCII)
 _NUMBER: Final = re.compile(r"-?(\d*\.?\d*)([eE][+-]?\d{1,2})?", re.ASCII)
+_BELOW_MICROSECONDS: Final = re.compile(r"(.*\.\d{6})(\d{1,3})(.*)", re.ASCII)
+_NANOSECONDS_MAX: Final = 9 * 10**18
 _UNSUPPORTED: Final = "a constant is null, computed, or of a type that DuckDB would convert"
 
 
@@ -53,6 +59,20 @@ class Constants:
     def evaluate_timestamp_us(self, expression: Json) -> int:
         us = fold_timestamp_us(expression, self.inputs)
         return self._compute(TIMESTAMP_SQL, expression) if us is None else us
+
+    def evaluate_timestamp_ns(self, expression: Json) -> int:
+        """Evaluate a time that is compared with a `timestamp(ns)`, before or after `convert_times` has wrapped it."""
+        if get_function(expression) == TO_BOUND and len(arguments := get_arguments(expression)) == 1:
+            expression = arguments[0]
+        precise = format_nanoseconds(self.inputs.parameters.get(get_text(expression, "identifier")))
+        parts = _BELOW_MICROSECONDS.fullmatch(precise or read_text(expression, self.inputs) or "")
+        if (us := fold_timestamp_us(make_string(parts[1] + parts[3]) if parts else expression, self.inputs)) is None:
+            ns = self._compute(f"SELECT epoch_ns({TO_BOUND}({{}}))", expression)
+        else:
+            ns = us * 1_000 + (int(parts[2].ljust(3, "0")) if parts else 0)
+        if abs(ns) > _NANOSECONDS_MAX:
+            raise NotPushableError("a time is beyond the range of nanoseconds")
+        return ns
 
     def evaluate_width(self, expression: Json, *, has_zone: bool) -> WindowWidth:
         """Evaluate a window width in DuckDB. In a time zone, it must consist of days."""

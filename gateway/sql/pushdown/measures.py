@@ -64,7 +64,7 @@ def read_measure(call: Json, scope: Scope) -> MeasureCall:
     by = by or ((TIME,) if name in {"first", "last"} else ())
     is_mixed = len({order.get("type") == "DESCENDING" for order in orders}) > 1
     is_top_n = name in BY_TIME_FUNCTIONS and len(get_arguments(call)) != 2
-    accepted = [(TIME,), EVENT_ORDER] if function in {Function.FIRST, Function.LAST} else [()]
+    accepted = [(TIME,), (scope.time,), EVENT_ORDER] if function in {Function.FIRST, Function.LAST} else [()]
     if by not in accepted or is_mixed or is_top_n:
         raise NotPushableError(f"{name}() is not ordered as the store orders it")
     if len(arguments) != 1 or (column := find_column(arguments[0], scope)) is None:

@@ -71,7 +71,8 @@ class Scope:
     """A topic as a SELECT sees it, possibly through CTEs and subqueries that filter it and rename its columns.
 
     `table` is the topic's name in the statement, and `alias` qualifies the columns.
-    `inner` has the SELECTs between the topic and this one.
+    `inner` has the SELECTs between the topic and this one. `clock` is a timestamp attribute that the plan's windows
+    and orders take for `_ts`, which `clocks.py` must confirm for each snapshot.
     """
 
     table: str
@@ -80,6 +81,11 @@ class Scope:
     columns: Mapping[Column, TopicColumn]
     predicates: Sequence[Predicate] = ()
     inner: Sequence[Json] = ()
+    clock: TopicColumn | None = None
+
+    @property
+    def time(self) -> str:
+        return TIME if self.clock is None else self.clock.stored
 
 
 def find_column(expression: Json, scope: Scope) -> TopicColumn | None:
@@ -139,7 +145,7 @@ class SelectPlan:
     """A SELECT that the store can compute.
 
     `output` is None if DuckDB must finish it. `limit` and `offset` are set only if they apply directly to the store's
-    rows, in the order of `output` or of the selection.
+    rows, in the order of `output` or of the selection. `fallback` is the plan without a clock, if there is one.
     """
 
     node: Json
@@ -149,3 +155,4 @@ class SelectPlan:
     items: Sequence[SelectItem]
     limit: Json | None = None
     offset: Json | None = None
+    fallback: "SelectPlan | None" = None

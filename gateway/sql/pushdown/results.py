@@ -54,6 +54,7 @@ WINDOWED_GROUP_SHARE_MAX: Final = 0.55
 UNCACHED_NEW_SHARE_MAX: Final = 0.4
 """DuckDB reads a string column faster than the store if a larger share of neighboring values is distinct."""
 _MILLISECONDS: Final = "milliseconds"
+_LOCAL: Final = "local"
 _TIME_COLUMN: Final = TopicColumn(TIME, TIME, AttributeType.TIMESTAMP)
 
 
@@ -97,6 +98,10 @@ def build_layout(plan: SelectPlan) -> ResultLayout:
     else:
         fields = [*operation.stored_names]
     columns = _list_columns(operation, fields)
+    if (clock := plan.scope.clock) and isinstance(operation, Aggregation) and operation.window:
+        # The windows have the clock's time zone. DuckDB derives them again from a copy in the clock's own type.
+        start = _ResultColumn(_list_types()[_LOCAL], True) if clock.kind is AttributeType.TIMESTAMP_NS else columns[0]
+        fields[:1], columns[:1] = [TIME, clock.stored], [start, _ResultColumn(get_column_type(clock), True)]
     positions = {field: position for position, field in enumerate(fields)}
     output = [] if plan.output is None else [positions[field] for field in plan.output.fields]
     return ResultLayout(fields, columns, [one.type for one in columns], output)
@@ -166,6 +171,7 @@ def _list_types() -> Mapping[object, pa.DataType]:
 
     return {
         _MILLISECONDS: pa.timestamp("ms", "UTC"),
+        _LOCAL: pa.timestamp("us"),
         Function.SUM: pa.decimal128(38, 0),
         "_partition": pa.int32(),
         "_key": pa.binary(),
@@ -205,7 +211,8 @@ def _aggregate(
     # The table has the start and the end of the window, the groups and the measures.
     columns = [_to_array(one) for one in table.columns]
     window: list[Field] = [] if aggregation.window is None else [TIME]
-    fields, arrays = layout.fields, [*columns[: len(window)], *columns[2 * len(window) :]]
+    starts = columns[: len(window)] * (2 if bound.plan.scope.clock else 1)
+    fields, arrays = layout.fields, [*starts, *columns[2 * len(window) :]]
     for name in aggregation.non_null:
         if arrays[fields.index(Measure(Function.COUNT))] != arrays[fields.index(Measure(Function.COUNT, name))]:
             raise NotPushableError(f"{name} has nulls, which first() and last() do not skip")

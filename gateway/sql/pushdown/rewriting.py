@@ -35,6 +35,7 @@ from ..parser import SqlParser
 from ..process import SqlConnection
 from ..syntax_tree import Json, fold_name, get_nodes
 from .binding import BoundSelect, bind_plan
+from .clocks import apply_event_time
 from .constants import Constants
 from .measures import list_parts, read_measure
 from .plans import TIME, Aggregation, Field, NotPushableError, SelectPlan
@@ -57,7 +58,7 @@ class PushedTable:
         import pyarrow as pa
 
         plan = bound.plan
-        self.bound = bound
+        self.bound = bound = apply_event_time(bound, scan, may_add_rows=True)
         self.error: Exception | None = None
         self.row_count: int | None = None
         """The number of groups, for an aggregation."""
@@ -140,16 +141,25 @@ def push_down(
             continue
         before_long_work()
         try:
-            table = PushedTable(bind_plan(plan, constants), scans[plan.scope.table], connection)
+            table = _start_table(plan, constants, scans[plan.scope.table], connection)
         except NotPushableError as error:
             outcome.rejections.append(Rejection(plan.scope.table, str(error)))
             continue
         # Groups go to the worker at once, so that the node holds those of only one SELECT at a time.
         name = f"{plan.scope.table} (pushed down {number})"
         table.define(connection, name)
-        _rewrite(plan, name, table.measure_names, format_expression)
+        _rewrite(table.bound.plan, name, table.measure_names, format_expression)
         outcome.tables.append(table)
     return outcome
+
+
+def _start_table(plan: SelectPlan, constants: Constants, scan: ScanPlan, connection: SqlConnection) -> PushedTable:
+    try:
+        return PushedTable(bind_plan(plan, constants), scan, connection)
+    except NotPushableError:
+        if plan.fallback is None:
+            raise
+    return PushedTable(bind_plan(plan.fallback, constants), scan, connection)
 
 
 def _rewrite(plan: SelectPlan, table: str, names: Mapping[Measure, str], format_item: Callable[[Json], str]) -> None:

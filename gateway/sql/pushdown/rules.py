@@ -7,16 +7,20 @@ A SELECT qualifies if it reads one topic and the store can evaluate its whole WH
 - The newest event of each group, for DISTINCT ON or `row_number() = 1` in descending order of `_ts`.
 - The first events in order of `_ts`, or in any order, for LIMIT.
 - A stream of events, if the SELECT is the whole statement and only picks columns.
+
+A timestamp attribute can take the place of `_ts` in these forms, as the clock of the plan.
 """
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from store.model.queries import Function, Measure, Order
 from store.model.schema import AttributeType
 
 from ..bindings import Binding, Relation
+from ..constant_times import get_arguments, get_cast_type
 from ..expressions import (
     NAMING_FUNCTIONS,
     PER_ROW_FUNCTIONS,
@@ -51,6 +55,7 @@ from .windows import START_FUNCTIONS, find_common_window, find_window, identifie
 
 SELECTS_MAX: Final = 256
 """The number of SELECTs in a statement that are planned."""
+CLOCKS_MAX: Final = 4
 RESULT_CLAUSES: Final = ("select_list", "having", "qualify", "modifiers")
 """The parts of a SELECT that are evaluated after grouping."""
 _WINDOW_MODIFIERS: Final = frozenset(
@@ -104,8 +109,21 @@ def list_named_columns(node: Json, items: Sequence[SelectItem], scope: Scope) ->
 
 
 def _try_plan(query: Relation, scope: Scope) -> SelectPlan | Rejection:
+    """Plan a SELECT, with a clock if the store could otherwise not compute it, or would group by single times."""
+    if isinstance(plain := _try_with_clock(query, scope, None), Rejection):
+        fallback, used = None, [scope.columns.get(one.inputs[0]) for one in query.columns if one.inputs]
+        used = [*(find_column(one, scope) for one in reversed(query.expressions)), *used]
+    else:
+        operation = plain.operation
+        fallback, used = plain, operation.by if isinstance(operation, Aggregation) and operation.is_partial else ()
+    clocks = dict.fromkeys(one for one in used if one and one.kind and one.kind.time_unit and one.stored != TIME)
+    plans = (_try_with_clock(query, scope, one) for one in [*clocks][:CLOCKS_MAX])
+    return next((replace(one, fallback=fallback) for one in plans if isinstance(one, SelectPlan)), plain)
+
+
+def _try_with_clock(query: Relation, scope: Scope, clock: TopicColumn | None) -> SelectPlan | Rejection:
     try:
-        select = _Select(query, apply_where(query.node, scope))
+        select = _Select(query, replace(apply_where(query.node, scope), clock=clock))
         return _plan_aggregation(select) if select.is_grouped else _plan_selection(select)
     except NotPushableError as error:
         return Rejection(scope.table, str(error))
@@ -169,7 +187,9 @@ class _Select:
         keys: list[SortKey] = []
         for order in self.orders:
             field = find_field(self.resolve(get_node(order, "expression")))
-            if field is None or (order.get("null_order") == "NULLS FIRST" and field not in EVENT_ORDER):
+            if field is None or (
+                order.get("null_order") == "NULLS FIRST" and field not in {*EVENT_ORDER, self.scope.time}
+            ):
                 return None
             keys.append(SortKey(field, order.get("type") == "DESCENDING"))
         return _drop_repeats(keys)
@@ -220,7 +240,7 @@ def _plan_aggregation(select: _Select) -> SelectPlan:
         if is_aggregate(expression):
             return read_measure(expression, scope).measure
         if get_function(expression) in START_FUNCTIONS:
-            return TIME if to_canonical_json(expression) in windows else None
+            return TIME if to_canonical_json(expression) in windows and _keeps_zone(expression, scope) else None
         return stored if (stored := select.find_stored(expression)) in by else None
 
     has_more = {"having", "qualify"} & select.node.keys() or select.distinct_on
@@ -228,6 +248,12 @@ def _plan_aggregation(select: _Select) -> SelectPlan:
     output = select.find_output(find_field) if is_finished and all(map(find_field, keys)) else None
     aggregation = Aggregation(window, [*by.values()], measures, sorted(non_null), is_partial)
     return select.make_plan(aggregation, output, has_limit=output is not None)
+
+
+def _keeps_zone(window: Json, scope: Scope) -> bool:
+    """Return False if a cast or an origin may give the windows of a nanosecond clock a time zone, which it lacks."""
+    is_zoned = scope.clock is None or scope.clock.kind is not AttributeType.TIMESTAMP_NS
+    return is_zoned or [*map(get_cast_type, get_arguments(window)[1:])] in ([""], ["TIMESTAMP"])
 
 
 def _list_group_keys(select: _Select) -> list[Json]:
@@ -261,7 +287,7 @@ def _find_dependencies(keys: Sequence[Json], scope: Scope) -> tuple[dict[str, To
             if (window := find_window(one, scope)) is not None:
                 windows[to_canonical_json(one)], is_constant = window, False
             elif (column := find_column(one, scope)) is not None:
-                if column.stored == TIME and one is not key:
+                if column.stored == scope.time and (one is not key or scope.clock):
                     raise NotPushableError(
                         "the store has no time window of this form; it has forms such as date_trunc('hour', _ts) and"
                         " time_bucket with a constant width and an origin timestamp, but no offset"
@@ -299,7 +325,7 @@ def _plan_selection(select: _Select) -> SelectPlan:
         newest = Selection(columns, Order.TIME_DESCENDING, by)
         return select.make_plan(newest, output, has_limit=output is not None)
     keys = select.find_order(select.find_stored)
-    order = None if keys is None else _find_event_order(keys)
+    order = None if keys is None else _find_event_order(keys, select.scope)
     if select.orders and order is None:
         raise NotPushableError("ORDER BY is not the order of `_ts`")
     is_limited = "limit" in select.limit and select.has_plain_limit
@@ -334,8 +360,9 @@ def _drop_tie_breakers(keys: Sequence[SortKey], unique: Sequence[str]) -> Sequen
     return keys
 
 
-def _find_event_order(keys: Sequence[SortKey]) -> Order | None:
+def _find_event_order(keys: Sequence[SortKey], scope: Scope) -> Order | None:
     """Return the order of the store that satisfies these sort keys, or None."""
+    keys = _drop_repeats([key._replace(field=TIME) if key.field == scope.time else key for key in keys])
     if tuple(key.field for key in keys) != EVENT_ORDER[: len(keys)] or len({key.is_descending for key in keys}) != 1:
         return None
     return Order.TIME_DESCENDING if keys[0].is_descending else Order.TIME
@@ -388,7 +415,7 @@ def _find_newest_by(select: _Select, row_number: Json) -> list[str]:
         for order, one in zip(orders, sorted_by, strict=True)
         if (stored := select.find_stored(one) or "") not in by
     ]
-    if _find_event_order(_drop_repeats(keys)) is not Order.TIME_DESCENDING:
+    if _find_event_order(keys, select.scope) is not Order.TIME_DESCENDING:
         raise NotPushableError("DISTINCT ON or row_number() does not keep the newest event")
     return by
 

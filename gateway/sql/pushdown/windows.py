@@ -8,12 +8,13 @@ from itertools import pairwise
 from typing import Final
 
 from store.model.events import TimeRange
+from store.model.schema import AttributeType
 from store.model.time_zones import DAY_MS, find_transitions, try_year
 
 from ..constant_times import cover_ranges, fold_days, fold_interval_us, fold_months, get_arguments, get_cast_type
 from ..expressions import get_call_orders, get_function, get_integer, get_string, is_constant, is_plain_call
 from ..syntax_tree import Json, get_node, get_text
-from .plans import TIME, NotPushableError, Scope, TimeWindow, WindowWidth, find_column
+from .plans import NotPushableError, Scope, TimeWindow, WindowWidth, find_column
 
 WEEK_MS: Final = 7 * DAY_MS
 MONDAY_MS: Final = 946_857_600_000
@@ -110,7 +111,10 @@ def _read_call(expression: Json) -> tuple[str, list[Json]]:
 
 
 def _is_time(expression: Json, scope: Scope) -> bool:
-    return (column := find_column(expression, scope)) is not None and column.stored == TIME
+    is_precise = scope.clock is not None and scope.clock.kind is AttributeType.TIMESTAMP_NS
+    if is_precise and get_cast_type(expression) in {"TIMESTAMP", "TIMESTAMPTZ"}:  # `convert_times` adds these.
+        expression = get_node(expression, "child")
+    return (column := find_column(expression, scope)) is not None and column.stored == scope.time
 
 
 def _read_time_bucket(arguments: Sequence[Json]) -> TimeWindow | None:

@@ -257,7 +257,7 @@ def test_timestamps_are_instants_in_utc_and_keep_every_int64(tmp_path):
 
 def test_a_description_can_be_made_from_the_file_alone(run):
     assert describe_run(run.path) == msgspec.structs.replace(
-        run.description, mistyped=None, writers=None, counts_all_faults=False
+        run.description, mistyped=None, writers=None, counts_all_faults=False, times={}
     )
     RunFile(run.path, describe_run(run.path)).check()
 

@@ -216,6 +216,9 @@ async def test_concurrent_writes_create_no_more_topics_than_the_limit() -> None:
         assert len(created) == 2
         for name, response in zip("aabbcd", responses, strict=True):
             assert response.status == 204 if name in created else "influx_topics_max" in read_error(response, 404)
+            assert (await agent.client.get("/query", f"q=CREATE DATABASE {name}")).status == (
+                200 if name in created else 403
+            )
 
 
 async def test_ping_follows_readiness_and_get_creates_nothing() -> None:
@@ -224,7 +227,10 @@ async def test_ping_follows_readiness_and_get_creates_nothing() -> None:
             pong = await agent.client.get("/ping", method=method)
             assert (pong.status, pong.headers["x-influxdb-build"]) == (204, "Timesplit")
         assert (await agent.client.get("/ping", "verbose=true")).json() == {"version": "1.8.10"}
-        assert "POST" in read_error(await agent.client.get("/query", "q=CREATE DATABASE t"), 400)
+        for method in ("GET", "HEAD"):
+            query = "consistency=all&q=CREATE DATABASE t WITH REPLICATION 1"
+            assert (await agent.client.get("/query", query, method=method)).status == 200
+        assert "reserved" in read_error(await agent.client.get("/query", "q=CREATE DATABASE _t"), 400)
         assert agent.topic_names() == []
         agent.is_ready = False
         assert (await agent.client.get("/ping")).status == 503

@@ -36,6 +36,7 @@ def test_create_database_names_a_topic(statement: str) -> None:
         ('CREATE DATABASE "open', "SQL"),
         ('CREATE DATABASE ""', "empty"),
         (r'CREATE DATABASE "a\"b"', "valid topic name"),
+        ("CREATE DATABASE a WITH REPLICATION 3", "REPLICATION 1"),
         ("CREATE DATABASE a WITH DURATION 1d", "retention.ms"),
         ("CREATE DATABASE a; SET PASSWORD FOR a = 'secret'", "only a name"),
     ],
