@@ -140,7 +140,8 @@ class TopicTable:
         for run in self.files:
             path = str(run.path.absolute())
             if path in message or not run.path.exists():
-                return DamagedRunError(f"{run.path.name}: {message.replace(path, run.path.name)}")
+                cause = message.partition("\nLINE ")[0].rstrip()  # The excerpt may have a part of a path.
+                return DamagedRunError(f"{run.path.name}: {cause.replace(path, run.path.name)}")
         return None
 
 
