@@ -4,7 +4,8 @@ A stream's live index pays off over many queries and its views. Other topics are
 would keep all their records in memory for an occasional query.
 """
 
-from collections.abc import Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -89,6 +90,7 @@ class LogScanner:
             registered=self.topics.schemas.registered,
             check_missing=partial(self.topics.check_missing_schemas, topic.topic_id),
             buffered_max=max(HELD_EVENTS_MIN, BUFFERED_EVENTS_MAX // topic.partition_count),
+            cache=local.history.record_cache,
         )
 
 
@@ -107,6 +109,8 @@ class PartitionPieceReader:
         self._packed = self._log.packed
         self._erasures = self._log.erasures
         self._txn_snapshot = self._log.chain.txn_snapshot
+        chain = self._log.chain
+        self._erasure_version = chain.erasure_count, chain.applied_erasure_count, hash(tuple(self._erasures))
 
     def pieces(self, span: TimeRange, first_offset: int, end_offset: int) -> Pieces:
         chain = self._log.chain
@@ -138,6 +142,13 @@ class PartitionPieceReader:
                     yield batch, header
                 elif (remaining_header := read_header(remaining)).record_count:
                     yield remaining, remaining_header
+
+    def find_version(self, first_offset: int) -> Hashable:
+        # Pieces end at the last stable offset, so no transaction in them can still abort.
+        history, path = self._shard.history, None
+        if first_offset < history.compacted_end(*self._key) and (spans := history.spans(*self._key)):
+            path = spans[bisect_right(spans, first_offset, key=lambda one: one.first_offset) - 1].path
+        return path, self._erasure_version, max(first_offset, self._log.chain.newest.log_start)
 
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]:
         return self._log.records(partitions, offsets)

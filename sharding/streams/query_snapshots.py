@@ -312,7 +312,11 @@ class QuerySnapshots:
             tick=tick,
             live_split_count=len(unsealed),
             reading=ScanPlan(
-                sources=[*runs, *live], schema=schema, tick=tick if tick.number else None, lateness=lateness
+                sources=[*runs, *live],
+                schema=schema,
+                tick=tick if tick.number else None,
+                lateness=lateness,
+                cache=history.record_cache,
             ),
             lacks=damaged if live else [*damaged, *unsealed],
             first_split=historic[0].manifest.number if historic else 0,

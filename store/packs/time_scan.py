@@ -8,8 +8,9 @@ Memory does not grow with the topic. If records are so far out of order that mor
 wait, the older half is emitted first and the rest is read again. A millisecond is never split.
 """
 
-from collections.abc import Generator, Iterator, Sequence
-from functools import cached_property
+from collections.abc import Generator, Hashable, Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property, partial
 from typing import Final, NamedTuple, Protocol
 
 import numpy as np
@@ -22,19 +23,21 @@ from ..index.time_index import OFFSET_MAX
 from ..model import summaries as aggregates
 from ..model.block_merge import BlockSlice, merge_slices, slice_block, take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array, Int64Array
-from ..model.byte_spans import Spans
+from ..model.byte_spans import Spans, concat_spans
 from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, Record, TimeRange
 from ..model.schema import Schema
 from ..model.summaries import Summary
 from ..model.ticks import Tick
-from ..records.batches import BatchHeader, locate_records
+from ..records.batches import BatchHeader, RecordPositions, locate_records
 from ..records.offset_index import OffsetIndex
-from ..records.picker import PartsReader
+from ..records.picker import Part, PartsReader
+from ..runs.record_cache import NarrowColumn, RecordCache
 from .directory import PackIndex
 from .format import FRAME_BYTES, NEVER
 
 BUFFERED_EVENTS_MAX: Final = 1 << 20
 UNKNOWN: Final = -1
+_PART_SPANS: Final = RecordPositions.key_spans, RecordPositions.value_spans, RecordPositions.header_spans
 
 
 class Pieces(NamedTuple):
@@ -83,6 +86,10 @@ class PieceReader(Protocol):
         """Yield the batches of a piece. The first batch may begin before `first_offset`."""
         ...
 
+    def find_version(self, first_offset: int) -> Hashable:
+        """Return a value that changes whenever `read` loses records of the piece that begins at an offset."""
+        ...
+
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]: ...
 
     @property
@@ -109,7 +116,10 @@ class PackSource:
         registered: SchemaCache = NO_SCHEMAS,
         check_missing: MissingCheck | None = None,
         buffered_max: int = BUFFERED_EVENTS_MAX,
+        cache: RecordCache | None = None,
     ) -> None:
+        """`cache` keeps the timestamps and offsets of each piece."""
+        self._cache = cache
         self.partition: Final = partition
         self._reader = reader
         self._requested = requested
@@ -167,16 +177,30 @@ class PackSource:
         self, span: TimeRange, first_offset: int, end_offset: int, attributes: Sequence[str] = ()
     ) -> Iterator[Block]:
         """Yield the events in `span` with an offset in [first_offset, end_offset), as blocks in event order."""
-        decoder = None
-        if attributes and self._schema is not None:
-            decoder = AttributeDecoder(self._schema, self._registered, self._check_missing)
-            decoder.missing_schemas = self.missing_schemas
+        decoder = self.make_decoder(attributes)
         span = TimeRange(
             first_ms=max(span.first_ms, self._requested.first_ms), end_ms=min(span.end_ms, self._requested.end_ms)
         )
         while not span.is_empty:
             reached_ms = yield from self._in_order(span, (first_offset, end_offset), decoder, attributes)
             span = TimeRange(first_ms=reached_ms, end_ms=span.end_ms)
+
+    def make_decoder(self, attributes: Sequence[str]) -> AttributeDecoder | None:
+        if not attributes or self._schema is None:
+            return None
+        decoder = AttributeDecoder(self._schema, self._registered, self._check_missing)
+        decoder.missing_schemas = self.missing_schemas
+        return decoder
+
+    def list_pieces(self, span: TimeRange) -> list[tuple[int, int, int]]:
+        """Return the number and the inclusive time bounds of each piece that overlaps `span`."""
+        rows = np.flatnonzero((pieces := self._pieces).overlaps(span))
+        return [*zip(rows.tolist(), pieces.least_ms[rows].tolist(), pieces.greatest_ms[rows].tolist(), strict=True)]
+
+    def read_piece(self, row: int, decoder: AttributeDecoder | None) -> tuple[Block, PartsReader]:
+        """Return all events of a piece, and a reader of their records that does not read the piece a second time."""
+        block, batches = self._read(self._pieces, row, decoder)
+        return block, partial(_pick_parts, batches) if batches else self.read_parts
 
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
         if attributes:
@@ -206,7 +230,7 @@ class PackSource:
 
     def find_mistyped(self, row: int, decoder: AttributeDecoder) -> tuple[int, dict[str, Block]]:
         """Return the number of a piece's events, and those with a fault by its key."""
-        block = self._read(self._pieces, row, decoder, wants_masks=True)
+        block, _ = self._read(self._pieces, row, decoder, wants_masks=True)
         keys = Block(block.timestamps, block.partitions, block.offsets)
         masks = {name: one.values.astype(np.bool_, copy=False) for name, one in block.columns.items()}
         return len(block), {name: take_rows(keys, mask) for name, mask in masks.items() if mask.any()}
@@ -221,7 +245,7 @@ class PackSource:
         pieces = Pieces(pieces.first_offsets, pieces.end_offsets, least_ms, greatest_ms, counts)
         has_events = np.ones(len(pieces), np.bool_)
         for row in np.flatnonzero(least_ms == TIMESTAMP_MS_MIN).tolist():
-            block = self._read(pieces, row, None)
+            block, _ = self._read(pieces, row, None)
             has_events[row] = len(block) > 0
             if len(block):
                 least_ms[row], greatest_ms[row] = block.timestamps[0], block.timestamps[-1]
@@ -269,33 +293,32 @@ class PackSource:
 
     def _events(self, row: int, span: TimeRange, decoder: AttributeDecoder | None) -> Block:
         """Read one piece's events in `span`, in event order."""
-        block = self._read(self._pieces, row, decoder)
+        block, _ = self._read(self._pieces, row, decoder)
         return slice_block(block, _count_before(block, span.first_ms), _count_before(block, span.end_ms))
 
-    def _read(self, pieces: Pieces, row: int, decoder: AttributeDecoder | None, *, wants_masks: bool = False) -> Block:
-        """Read a piece. With `wants_masks`, its columns are the masks of the faults."""
-        first, end = int(pieces.first_offsets[row]), int(pieces.end_offsets[row])
-        timestamps, offsets = [np.empty(0, np.int64)], [np.empty(0, np.int64)]
-        values, keys, headers = list[Spans](), list[Spans](), list[Spans]()
+    def _read(
+        self, pieces: Pieces, row: int, decoder: AttributeDecoder | None, *, wants_masks: bool = False
+    ) -> tuple[Block, Sequence[RecordPositions]]:
+        """Return a piece's events, and its batches if they were read. With `wants_masks`, the columns mark faults."""
+        first, end, key = pieces.first_offsets.item(row), pieces.end_offsets.item(row), None
+        if (cache := self._cache if decoder is None else None) is not None:
+            sealed = (self._cut, self._sealed_ms) if first < self._cut else None
+            key = self.partition, first, end, pieces.counts.item(row), sealed, self._reader.find_version(first)
+            if (cached := cache.get_many([key])[0]) is not None:
+                times, offsets = map(NarrowColumn.widen_cells, cached)
+                return Block(times, repeat_partition(self.partition, len(times)), offsets), ()
+        batches: list[RecordPositions] = []
         for batch, header in self._reader.read(first, end):
-            if header.is_control:
-                continue
-            try:
-                found = locate_records(batch, header)
-            except BatchError:
-                # Only a topic whose records are not parsed on produce can have such a batch. It has no events.
-                continue
-            timestamps.append(found.timestamps)
-            offsets.append(found.offsets)
-            if decoder is not None:
-                values.append(found.value_spans())
-                keys.append(found.key_spans())
-                headers.append(found.header_spans())
+            # Only a topic whose records are not parsed on produce can have an invalid batch. It has no events.
+            with suppress(BatchError):
+                batches += [] if header.is_control else [locate_records(batch, header)]
         columns: dict[str, Column] = {}
-        if decoder is not None and values:
+        if decoder is not None and batches:
+            keys, values, headers = ([*map(get_spans, batches)] for get_spans in _PART_SPANS)
             decoded = decoder.decode_records(values, keys, headers)
             columns = {name: Column(one) for name, one in decoded.faults.items()} if wants_masks else decoded.columns
-        times, all_offsets = np.concatenate(timestamps), np.concatenate(offsets)
+        times = np.concatenate([np.empty(0, np.int64), *(one.timestamps for one in batches)])
+        all_offsets = np.concatenate([times[:0], *(one.offsets for one in batches)])
         block = Block(times, repeat_partition(self.partition, len(times)), all_offsets, columns)
         is_selected = (
             (all_offsets >= first) & (all_offsets < end) & ~((all_offsets < self._cut) & (times <= self._sealed_ms))
@@ -305,7 +328,16 @@ class PackSource:
         if (block.timestamps[1:] < block.timestamps[:-1]).any():
             # A stable sort keeps equal timestamps in offset order.
             block = take_rows(block, np.argsort(block.timestamps, kind="stable"))
-        return block
+        if cache is not None:
+            narrow = [NarrowColumn.of(Column(one)) for one in (block.timestamps, block.offsets)]
+            cache.put(key, narrow, sum(one.size_bytes for one in narrow))
+        return block, batches
+
+
+def _pick_parts(batches: Sequence[RecordPositions], offsets: Int64Array, parts: Sequence[Part]) -> list[Spans]:
+    rows = np.concatenate([one.offsets for one in batches]).searchsorted(offsets)
+    joined = (concat_spans([*map(_PART_SPANS[part], batches)]) for part in parts)
+    return [Spans(one.data, one.starts[rows], one.ends[rows]) for one in joined]
 
 
 def find_pack_pieces(

@@ -27,6 +27,7 @@ from ..model.summaries import Summary
 from ..model.ticks import Tick
 from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.reader import ROW_NUMBER
+from ..runs.record_cache import RecordCache
 from ..runs.schema_evolution import StoredRun
 from ..runs.series_reader import Loader
 from ..runs.text_search import COLUMNS, TextSearch
@@ -107,6 +108,7 @@ class ScanPlan:
     lateness: LatenessClassifier = NOTHING_LATE
     counts: PlanCounts = field(default_factory=PlanCounts)
     group_bytes_max: int | None = None
+    cache: RecordCache | None = None
 
     @property
     def remote(self) -> RemoteSource | None:

@@ -40,6 +40,7 @@ from store.runs.erased_lookup import ErasuresByPartition, erased_offsets
 from store.runs.ledger_pages import PageFilter
 from store.runs.manifest import SplitManifest
 from store.runs.reader import OpenSplit, RunFile, open_split
+from store.runs.record_cache import RecordCache
 from store.runs.schema_evolution import EvolvedRun, adapt_run
 
 from ...api.backups import Origin
@@ -353,6 +354,7 @@ class TopicHistory:
         self._files = files
         self._topic_id = topic_id
         self._cache = cache
+        self.record_cache = RecordCache(cache)
         self._known: Mapping[int, ManifestRecord] = {}
         self._followed: Mapping[int, ManifestRecord] | None = None
         self._is_complete = True
