@@ -49,7 +49,7 @@ from .execution import BatchChunk, StatementExecutor, Table, read_chunk
 from .explain import add_scan_summary
 from .fields.hidden_names import HiddenFields
 from .fields.resolver import FieldResolver
-from .fields.source import MisfitError
+from .fields.source import MisfitError, get_filtered_plan
 from .information_schema import build_listing, list_readable_topics
 from .latest_tables import open_latest_tables
 from .match_recognize_parser import MatchClause, extract_match_clauses
@@ -418,8 +418,9 @@ class SqlService:
         now_ms = (inputs.now_us or 0) // 1_000
         latest, omissions = await open_latest_tables(self._node, statement, by_topic, filters, executor, now_ms)
         stored = {name: by_topic[statement.tables[name]].scan_plan for name in draft.schemas} | latest
+        may_compute = not draft.orders_quoted_numbers  # Their check needs all rows, and the statement as it is.
         draft.scans = {
-            name: fields.extend_scan(name, one, filters.get_span(name)) if fields else one
+            name: fields.extend_scan(name, one, filters.get_span(name), may_compute=may_compute) if fields else one
             for name, one in stored.items()
         }
         # DuckDB reports missing and excess parameters, so it must see the statement as it is.
@@ -442,7 +443,8 @@ class SqlService:
                 filters.drop_replaced()
             for name in (scanned := [*filter(filters.is_read, tables)]):
                 if isinstance(table := tables[name], TopicTable):
-                    table.restrict(filters.get_span(name), filters.list_conditions(name, stored[name]))
+                    conditions = filters.list_conditions(name, get_filtered_plan(draft.scans[name]))
+                    table.restrict(filters.get_span(name), conditions)
                     table.streamed.include(EVENT_ORDER if draft.needs_event_order else ())
                 table.define(connection, name)
             reader = _start_query(draft, parameters)

@@ -5,6 +5,7 @@ each other, are not clipped to the time range, are not filtered by the condition
 columns than were requested. Deleted and erased events are never in them.
 """
 
+from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from heapq import heapify, heappop, heapreplace, merge
@@ -50,6 +51,16 @@ class PendingBlock(NamedTuple):
     load: Loader
 
 
+class BlockProvider(FilteredSource):
+    """A wrapper that builds the blocks of one query itself. A pending block has loose bounds, and may be empty."""
+
+    @abstractmethod
+    def scan_unordered(self, span: TimeRange) -> Iterator[Block]: ...
+
+    @abstractmethod
+    def scan_by_time(self, span: TimeRange, conditions: Conditions, *, descending: bool) -> Iterator[PendingBlock]: ...
+
+
 def scan_unordered(
     plan: ScanPlan, source: Source, span: TimeRange, names: Sequence[str], conditions: Conditions
 ) -> Iterator[list[Block]]:
@@ -66,7 +77,9 @@ def scan_unordered(
     stored, hider = _unwrap(source)
     if _lacks_strings(plan, stored, span, conditions):
         return
-    if isinstance(stored, IndexSnapshot):
+    if isinstance(source, BlockProvider):
+        lists = _collect(source.scan_unordered(span), BLOCK_EVENTS)
+    elif isinstance(stored, IndexSnapshot):
         lists = _list_live_blocks(stored, hider, span, names, conditions, events_max)
     elif isinstance(stored, StoredRun):
         lists = _collect(_read_run(plan, stored, hider, span, names, conditions), events_max)
@@ -136,7 +149,8 @@ def _rank_descending(block: PendingBlock) -> int:
 
 def _unwrap(source: Source) -> tuple[Source, FilteredSource | None]:
     """Return the source that stores the events, and the wrapper that hides some of them, if there is one."""
-    return (source.unfiltered, source) if isinstance(source, FilteredSource) else (source, None)
+    is_hider = isinstance(source, FilteredSource) and not isinstance(source, BlockProvider)
+    return (source.unfiltered, source) if is_hider else (source, None)
 
 
 def _lacks_strings(plan: ScanPlan, stored: Source, span: TimeRange, conditions: Conditions) -> bool:
@@ -340,7 +354,9 @@ def scan_source_by_time(
     stored, _ = _unwrap(source)
     if _lacks_strings(plan, stored, span, conditions):
         return
-    if isinstance(stored, IndexSnapshot):
+    if isinstance(source, BlockProvider):
+        yield from source.scan_by_time(span, conditions, descending=descending)
+    elif isinstance(stored, IndexSnapshot):
         yield from _pending_live_blocks(source, stored, span, conditions, descending=descending)
     elif isinstance(stored, StoredRun):
         for groups, series in plan_sections(stored, span, names, conditions, descending=descending):

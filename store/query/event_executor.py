@@ -36,7 +36,7 @@ from .latest_per_group import LatestSearch
 from .ordered_scan import OrderedScan, count_below, count_to
 from .planner import ScanPlan, count_in, data_span, intersect
 from .prefetch import iter_prefetched
-from .row_selection import SOURCE_NUMBER, RowSelector, has_stored_blocks
+from .row_selection import SOURCE_NUMBER, RowSelector, has_stored_blocks, is_provided
 
 ARRIVAL_EVENTS_MAX: Final = 2_000_000
 SORTED_VALUE_BYTES: Final = 16
@@ -161,7 +161,7 @@ class _EventScan:
         query, conditions = self._query, self._conditions
         descending = query.order is Order.TIME_DESCENDING
         reads_records = conditions.search is not None or not has_stored_blocks(self._scan_plan)
-        if (conditions or query.limit_count is not None) and not reads_records:
+        if is_provided(self._scan_plan) or ((conditions or query.limit_count is not None) and not reads_records):
             selector = RowSelector(self._scan_plan, conditions, query.complete)
             remaining = _remaining_span(span, after, descending=descending)
             scan = OrderedScan(selector, remaining, self._gathered, after, descending=descending)

@@ -25,7 +25,13 @@ if TYPE_CHECKING:
 FETCH_EVENTS_MAX: Final = 1024
 
 
-def fetch_payload(source: Source, partitions: Int32Array, offsets: Int64Array, names: Sequence[str]) -> pa.Table:
+def fetch_payload(
+    source: Source,
+    partitions: Int32Array,
+    offsets: Int64Array,
+    names: Sequence[str],
+    read_parts: PartsReader | None = None,
+) -> pa.Table:
     """Read only the named columns of `RECORD_COLUMNS` for the events at these places, in the given order.
 
     Raises OverflowError if they are too large together.
@@ -38,7 +44,7 @@ def fetch_payload(source: Source, partitions: Int32Array, offsets: Int64Array, n
     if isinstance(stored, StoredRun):
         return stored.rows(stored.rows_at(partitions, offsets), names, is_bounded=True)
     parts = [Part(RECORD_COLUMNS.index(name)) for name in names]
-    read_parts: PartsReader | None = getattr(stored, "read_parts", None)
+    read_parts = read_parts or getattr(stored, "read_parts", None)
     if read_parts is not None:
         found = read_parts(offsets, parts)
     else:  # The records are on other nodes.

@@ -5,6 +5,7 @@ blocks that have such rows, and only those rows are copied.
 """
 
 from collections.abc import Iterable, Sequence
+from itertools import compress
 from typing import Any, Final, NamedTuple, cast
 
 import numpy as np
@@ -21,7 +22,7 @@ from ..model.sources import Source
 from ..runs.predicate_pushdown import Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
-from .block_access import PendingBlock
+from .block_access import BlockProvider, PendingBlock
 from .planner import ScanPlan, required_columns, search_text
 
 SOURCE_NUMBER: Final = "_source"
@@ -98,6 +99,8 @@ class RowSelector:
         if self._work > INLINE_WORK_MAX:
             before_long_work()
         blocks = [one.load(names) for one in pending]
+        if not all(blocks):
+            pending, blocks = [*compress(pending, blocks)], [*filter(None, blocks)]
         masks, match_counts = (
             self.conditions.match(blocks, span) if self.conditions.terms else ([None] * len(blocks), [1] * len(blocks))
         )
@@ -168,7 +171,11 @@ class RowSelector:
 def has_stored_blocks(scan_plan: ScanPlan) -> bool:
     """Return whether all sources store their columns, so that loading a block twice is cheap. Packs do not."""
     stored = (source.unfiltered if isinstance(source, FilteredSource) else source for source in scan_plan.sources)
-    return all(isinstance(source, (IndexSnapshot, StoredRun)) for source in stored)
+    return not is_provided(scan_plan) and all(isinstance(source, (IndexSnapshot, StoredRun)) for source in stored)
+
+
+def is_provided(scan_plan: ScanPlan) -> bool:
+    return bool(scan_plan.sources) and isinstance(scan_plan.sources[0], BlockProvider)
 
 
 def to_index(rows: Rows) -> Int64Array | slice:

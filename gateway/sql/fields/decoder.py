@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 import numpy as np
 
@@ -31,6 +31,7 @@ from store.inspection.field_inference import FoundField, find_fields
 from store.inspection.located_records import SampledRecord
 from store.inspection.samples import Sample
 from store.limits.nonblocking import before_long_work
+from store.model.blocks import Column
 from store.model.events import Record
 from store.model.field_paths import FieldPath, Step
 from store.model.fields import AttributeType, Field
@@ -50,6 +51,7 @@ PAYLOAD: Final = ("_value", "_headers")
 DENIED_SCHEMAS_MAX: Final = 100
 """Binary values can seem to name any number of schemas. After this many denials, no further one is requested."""
 WRITERS_MAX: Final = 200
+_ITEM_BYTES: Final = 512
 _NUMBERS: Final = (AttributeType.LONG, AttributeType.DOUBLE)
 _NON_FINITE: Final = frozenset(('"NaN"', '"Infinity"', '"-Infinity"'))
 
@@ -78,6 +80,24 @@ class Misfit(NamedTuple):
     value: object
     wider: Field | None
     cause: str = DIFFERENT
+
+
+SchemaUses = dict[Writer | SchemaId, tuple[int, int] | None]
+"""The last use of each writer in some records, and None for the id of each schema that they lacked."""
+
+
+class Verdict(NamedTuple):
+    """What a field's decoding showed besides values. `faults` has a count and an example for each key."""
+
+    record_count: int
+    record_bytes: int
+    faults: Mapping[str, tuple[int, SampledRecord]]
+    is_enveloped: Mapping[str, bool]
+    schemas: SchemaUses
+
+    @property
+    def held_bytes(self) -> int:
+        return _ITEM_BYTES * len(self.schemas) + sum(_ITEM_BYTES + one.size_bytes for _, one in self.faults.values())
 
 
 class RecordDecoder:
@@ -109,17 +129,38 @@ class RecordDecoder:
         """Return the Avro and Protobuf types of the records so far. The one that was used last counts as the newest."""
         return load_roots(sorted(self._last_uses, key=self._last_uses.__getitem__), self._schemas.registered)
 
-    def decode(self, batch: pa.RecordBatch, fields: Mapping[str, Field]) -> DecodedAttributes:
+    def describe_states(self, fields: Mapping[str, Field]) -> list[Hashable]:
+        """Return all that `read` depends on besides the records, for each field, or None if it cannot be repeated."""
+        # Whether a damaged binary value is noticed depends on all fields that are read.
+        is_binary = self._last_uses or self._requested
+        binary = (hash((*self._schemas.registered.kinds,)), frozenset(fields.values())) if is_binary else None
+        states = ((name, self.fidelities[one.path].describe_state(one)) for name, one in fields.items())
+        return [one and (name, one, self.reads_lines, self._reads_header_ids, binary) for name, one in states]
+
+    def try_repeat(self, uses: SchemaUses) -> bool:
+        """Note the writers of some records, or return False if a schema that they lacked has arrived."""
+        if self._load_schemas({cast("SchemaId", one) for one in uses if uses[one] is None} - self._requested):
+            return False
+        for writer, use in cast("dict[Writer, tuple[int, int] | None]", uses).items():
+            if use and (writer in self._last_uses or self.writer_count < WRITERS_MAX):
+                self._last_uses[writer] = max(use, self._last_uses.get(writer, use))
+        return True
+
+    def decode(
+        self, batch: pa.RecordBatch, fields: Mapping[str, Field], uses: SchemaUses | None = None
+    ) -> DecodedAttributes:
         """Raises: SchemaUnavailableError."""
         before_long_work()
-        decoded = self._decode(batch, fields, reads_lines=self.reads_lines)
+        decoded = self._decode(batch, fields, uses, reads_lines=self.reads_lines)
         if not self.reads_lines and decoded.not_json_count > batch["_value"].null_count:
-            as_lines = self._decode(batch, fields, reads_lines=True)
+            as_lines = self._decode(batch, fields, uses, reads_lines=True)
             if as_lines.not_json_count < decoded.not_json_count:
                 self.reads_lines, decoded = True, as_lines
         return decoded
 
-    def read(self, batch: pa.RecordBatch, fields: Mapping[str, Field]) -> tuple[DecodedAttributes, list[Misfit]]:
+    def read(
+        self, batch: pa.RecordBatch, fields: Mapping[str, Field]
+    ) -> tuple[dict[str, Column], list[Verdict], list[Misfit]]:
         """Decode fields without changing a value, and return an example for each one that needs another type.
 
         The numbers of line protocol are counters, and may be rounded. Raises: SchemaUnavailableError.
@@ -129,7 +170,9 @@ class RecordDecoder:
             for name, one in fields.items()
             if not (self.reads_lines and one.kind in _NUMBERS)
         }
-        decoded = self.decode(batch, {**fields, **{key: one for own in probes.values() for key, one in own.items()}})
+        uses: SchemaUses = {}
+        probed = {key: one for own in probes.values() for key, one in own.items()}
+        decoded = self.decode(batch, {**fields, **probed}, uses)
         masks, misfits = {name: one for name, one in decoded.is_mistyped.items() if name in fields}, list[Misfit]()
         for name, keys in probes.items():
             field, columns = fields[name], [*map(decoded.columns.pop, keys)]
@@ -143,7 +186,24 @@ class RecordDecoder:
             if name in masks:
                 masks[name] = masks[name] & (False if found.is_null is None else found.is_null)
         decoded = decoded._replace(is_mistyped=masks)
-        return decoded, [*{one.name: one for one in (*misfits, *self._iter_misfits(batch, fields, decoded))}.values()]
+        unfit = {one.name: one for one in (*misfits, *self._iter_misfits(batch, fields, decoded))}
+        verdicts, size_bytes = list[Verdict](), batch.nbytes
+        for name, field in fields.items():
+            own = {key: decoded.faults.get(key) for key in (*VALUE_FAULTS, Fault.PARENT + name, Fault.ENVELOPE + name)}
+            faults = {
+                key: (int(mask.sum()), next(self.iter_records(batch, [int(mask.argmax())])))
+                for key, mask in (own if name in unfit else own | {name: masks.get(name)}).items()
+                if mask is not None and mask.any()
+            }
+            is_enveloped, is_null = dict[str, bool](), decoded.columns[name].is_null
+            if field.path.steps[0] == ENVELOPE_PAYLOAD and (is_null is None or not is_null.all()):
+                value = batch["_value"][0 if is_null is None else int(is_null.argmin())].as_py()
+                is_enveloped[name] = (try_parse_object(value or b"") or {}).keys() >= {
+                    ENVELOPE_SCHEMA,
+                    ENVELOPE_PAYLOAD,
+                }
+            verdicts.append(Verdict(len(batch), size_bytes, faults, is_enveloped, uses))
+        return decoded.columns, verdicts, [*unfit.values()]
 
     def make_sample(self, records: Sequence[SampledRecord]) -> Sample:
         """Return a sample of records that `decode` has seen, so that their format and their schemas are known."""
@@ -159,8 +219,7 @@ class RecordDecoder:
         return find_fields(sample, None, is_wanted) if has_arrived else found
 
     def iter_records(self, batch: pa.RecordBatch, rows: Iterable[int]) -> Iterator[SampledRecord]:
-        for row in rows:
-            one: dict[str, Any] = batch.slice(row, 1).to_pylist()[0]
+        for one in batch.take(from_numpy(np.fromiter(rows, np.int64))).to_pylist():
             headers = [(h["key"], h["value"]) for h in one["_headers"] or ()] if self._reads_header_ids else []
             yield SampledRecord(one["_partition"], Record(one["_offset"], one["_ts"], None, one["_value"], headers))
 
@@ -195,30 +254,26 @@ class RecordDecoder:
     def _read_json(self, batch: pa.RecordBatch, field: Field) -> list[Any]:
         return to_arrow_array(self.decode(batch, {"field": _to_json(field)}).columns["field"]).to_pylist()
 
-    def count_faults(self, batch: pa.RecordBatch, decoded: DecodedAttributes, counts: FaultCounts) -> None:
-        """Add the values of a batch that were not read, or only in part, to the `counts` of its scan."""
+    def count_faults(self, verdicts: Sequence[Verdict], counts: FaultCounts) -> None:
+        """Add the values of some records that were not read, or only in part, to the `counts` of their scan."""
         total = counts.setdefault(Fault.UNREADABLE, FaultCount()).total
-        keys = {*VALUE_FAULTS, *(one + name for one in (Fault.PARENT, Fault.ENVELOPE) for name in decoded.columns)}
-        for key, mask in (decoded.faults | decoded.is_mistyped).items():
-            if key in keys or key in decoded.is_mistyped:
-                one, rows = counts.setdefault(key, FaultCount(total=total)), np.flatnonzero(mask)
-                for example in self.iter_records(batch, rows[:1].tolist()):
-                    one.count, one.record = one.count + len(rows), example
-                    one.partition, one.offset = example.partition, example.record.offset
-        for name in decoded.columns.keys() - self.is_enveloped.keys():
-            is_null = decoded.columns[name].is_null
-            for row in [0] if is_null is None else np.flatnonzero(~is_null)[:1].tolist():
-                members = try_parse_object(batch["_value"][row].as_py() or b"") or {}
-                self.is_enveloped[name] = members.keys() >= {ENVELOPE_SCHEMA, ENVELOPE_PAYLOAD}
+        for key, (count, example) in {key: one for own in verdicts for key, one in own.faults.items()}.items():
+            one = counts.setdefault(key, FaultCount(total=total))
+            one.count, one.record = one.count + count, example
+            one.partition, one.offset = example.partition, example.record.offset
+        for verdict in verdicts:
+            self.is_enveloped.update({**verdict.is_enveloped, **self.is_enveloped})
         for key, one in counts.items():
-            one.total += len(batch)
+            one.total += verdicts[0].record_count
             if one.count > self.faults.get(key, FaultCount()).count:
                 self.faults[key] = one
 
     def _count_misfits(self, batch: pa.RecordBatch, field: Field) -> int:
         return sum(int(one.sum()) for one in self.decode(batch, {"field": field}).is_mistyped.values())
 
-    def _decode(self, batch: pa.RecordBatch, fields: Mapping[str, Field], *, reads_lines: bool) -> DecodedAttributes:
+    def _decode(
+        self, batch: pa.RecordBatch, fields: Mapping[str, Field], uses: SchemaUses | None, *, reads_lines: bool
+    ) -> DecodedAttributes:
         import pyarrow as pa
 
         schema = replace(add_attributes(None, fields), reads_header_ids=self._reads_header_ids, reads_lines=reads_lines)
@@ -226,16 +281,14 @@ class RecordDecoder:
         while True:
             decoder = AttributeDecoder(schema, self._schemas.registered)
             decoded = decoder.decode_parts(records)
-            if not self._load_schemas(decoder.missing_schemas - self._requested):
-                self._add_writers(decoder.writers, batch)
+            own: SchemaUses = dict.fromkeys(decoder.missing_schemas)
+            for position, writer in enumerate(decoder.writers):
+                # Only records in descending order show which writer was the last.
+                first_ms, last_ms = read_event_keys(batch)[0][[0, -1]].tolist()
+                own[writer] = (last_ms - 1, position) if first_ms < last_ms else (first_ms, -position)
+            if self.try_repeat(own):
+                (own if uses is None else uses).update(own)
                 return decoded
-
-    def _add_writers(self, writers: Iterable[Writer], batch: pa.RecordBatch) -> None:
-        first_ms, last_ms = read_event_keys(batch)[0][[0, -1]].tolist()
-        for position, writer in enumerate(writers):
-            use = max(first_ms, last_ms), position if first_ms < last_ms else -position
-            if writer in self._last_uses or self.writer_count < WRITERS_MAX:
-                self._last_uses[writer] = max(use, self._last_uses.get(writer, use))
 
     def _load_schemas(self, ids: Collection[SchemaId]) -> bool:
         """Request each of these schemas, and return whether any has arrived."""

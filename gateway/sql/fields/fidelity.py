@@ -11,7 +11,7 @@ a probe shows something unusual.
 import json
 import math
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
@@ -25,6 +25,7 @@ from store.decoding.python_json_fields import INT64_MAX
 from store.decoding.stated_types import NUMBERS, StatedType
 from store.inspection.time_units import choose_unit
 from store.model.blocks import Column
+from store.model.dictionaries import expand_strings
 from store.model.fields import AttributeType, Field, TimeUnit
 from store.query.column_arrays import to_arrow_array
 
@@ -39,6 +40,7 @@ _CUT: Final = "no timestamp has both the range and the precision of its values, 
 UNKNOWN_UNIT: Final = "its unit is ambiguous"
 _JSON: Final = json.JSONDecoder(parse_int=str, parse_constant=int)  # It accepts any integer, and rejects NaN.
 _VERSION: Final = re.compile(r"(firmware|release|revision|build|(\b|_)(fw|ver))$", re.IGNORECASE)
+_EXACT_DIGITS_MAX: Final = 15
 _LONG_DECIMAL: Final = r"^[-+0. ]*[1-9](\.?[0-9]){15}"
 # Programs print a double with up to 17 digits, and not always with the closest ones.
 _LONG_NUMBER: Final = r"^([-+0. ]*[1-9](\.?[0-9]){17}|-?[0-9]{16,}$)"
@@ -84,10 +86,27 @@ class Fidelity:
     def _is_decimal(self) -> bool:
         return self.stated is not None and self.stated.kind in NUMBERS and bool(self.stated.name)
 
+    def _compares_spellings(self, field: Field) -> bool:
+        return field.is_lenient and field.kind in NUMBERS and not self.is_numeric
+
+    def describe_state(self, field: Field) -> Hashable:
+        """Return all that `restore` depends on or changes if it finds no loss, or None if that includes other rows."""
+        if self._compares_spellings(field) or (self.shape and field.kind is AttributeType.JSON):
+            return None
+        is_document = field.kind is AttributeType.JSON and Use.DOCUMENT in self.use
+        stated = self.stated and (self.stated.is_date, self._is_decimal)
+        return field, stated, self.number_unit, self.has_far_time, is_document, self.rounded and (self.rounded, self.use)
+
+    def observe(self, field: Field, column: Column) -> None:
+        """Note a column that the statement has read, also from the cache."""
+        self._was_long |= field.kind is AttributeType.LONG
+        if self.shape and any(_iter_matches(column, NUMBER, self.shape)):
+            self.shape = None
+
     def list_probes(self, field: Field) -> list[Field]:
         if field.kind is AttributeType.TIMESTAMP:
             return [replace(to_text(field), is_logical=False), *_list_finer(field)]
-        if field.kind in NUMBERS and field.is_lenient and not self.is_numeric:
+        if self._compares_spellings(field):
             return [to_text(field), replace(to_text(field), is_lenient=False)]
         may_round = field.kind is AttributeType.DOUBLE or (field.kind is AttributeType.LONG and self._is_decimal)
         return [to_text(field)] if may_round else []
@@ -100,13 +119,11 @@ class Fidelity:
                 sizes, size_max = np.abs(times.values.view(np.int64)), INT64_MAX * field.cell_unit.per_second // 10**9
                 self.has_far_time |= bool(((sizes > size_max) & (sizes < INT64_MAX)).any())
             return times
-        if self.shape and any(_iter_matches(column, NUMBER, self.shape)):
-            self.shape = None
+        self.observe(field, column)
         if field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use:
             texts = column.dictionary or ()
             if next(_iter_matches(column, '^"'), None) is not None:
                 return replace(column, dictionary=[_unquote(one) if one[:1] == '"' else one for one in texts])
-        self._was_long |= field.kind is AttributeType.LONG
         loss = self._find_rounded(field, column, probes[0]) if probes else None
         return loss or (self._find_respelled(field, column, *probes) if len(probes) > 1 else None) or column
 
@@ -135,6 +152,8 @@ class Fidelity:
         return _set_cells(column, cells)
 
     def _find_rounded(self, field: Field, column: Column, texts: Column) -> Loss | None:
+        if np.diff(expand_strings(texts.dictionary or (), None, None)[0]).max(initial=0) <= _EXACT_DIGITS_MAX:
+            return None
         for row, text in _iter_matches(texts, _LONG_DECIMAL if self._is_decimal else _LONG_NUMBER):
             number = cast("float", column.values[row].item())
             if not number or (written := Decimal(text)) == Decimal(repr(number)):

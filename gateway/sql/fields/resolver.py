@@ -95,11 +95,11 @@ class FieldResolver:
         field = self.get_fields(table).get(column)
         return field is not None and self._get_search(table).decoder.fidelities[field.path].has_far_time
 
-    def extend_scan(self, table: str, scan: ScanPlan, span: TimeRange) -> ScanPlan:
+    def extend_scan(self, table: str, scan: ScanPlan, span: TimeRange, *, may_compute: bool) -> ScanPlan:
         """Return the events of a table with its fields, if it has any."""
         if not (fields := self.get_fields(table)):
             return scan
-        source = FieldSource(scan, span, self._get_search(table).decoder, fields)
+        source = FieldSource(scan, span, self._get_search(table).decoder, fields, may_compute=may_compute)
         self._sources.append((self._rewritten.statement.tables[table], source))
         return source.make_plan()
 

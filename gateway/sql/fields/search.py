@@ -13,7 +13,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -37,37 +37,18 @@ from store.model.declarations import implied_path
 from store.model.events import ALL_TIME, TimeRange
 from store.model.field_paths import PATH_STEPS_MAX, FieldPath, Step
 from store.model.fields import AttributeType, Field
-from store.model.queries import EventsQuery, Order
+from store.model.queries import Order
 from store.model.timestamps import parse_timestamp_ms
-from store.query.arrow_results import EventsStream
-from store.query.planner import PlanCounts, ScanPlan, data_span, intersect
-from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
+from store.query.planner import ScanPlan, data_span, intersect
 
 from ..number_texts import NUMBER
 from ..syntax_tree import fold_name
-from .decoder import PAYLOAD, FaultCount, FaultCounts, Misfit, RecordDecoder
+from .decoder import FaultCount, FaultCounts, Misfit, RecordDecoder
+from .edge_scan import EdgeScan, Limit, read_batches
 from .fidelity import DIFFERENT, Fidelity
+from .reader import Reading
 from .rewriting import NamedField
 from .uses import Use
-
-if TYPE_CHECKING:
-    import pyarrow as pa
-
-
-class Limit(NamedTuple):
-    event_count: int | None
-    size_bytes: float
-
-    def is_reached(self, event_count: int, size_bytes: int) -> bool:
-        return event_count == self.event_count or size_bytes >= self.size_bytes
-
-    def cut(self, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-        """Yield batches until they have reached the size."""
-        size_bytes = 0
-        for batch in batches:
-            yield batch
-            if (size_bytes := size_bytes + batch.nbytes) >= self.size_bytes:
-                return
 
 
 class Mixed(NamedTuple):
@@ -122,7 +103,7 @@ class FieldSearch:
         records: dict[tuple[int, int], SampledRecord] = {}
         for part, limit, order in _list_sampled_parts(scan, span):
             size_bytes = 0
-            for batch in _read(scan, part, limit, order):
+            for batch in read_batches(scan, part, limit, order):
                 self.decoder.decode(batch, _ANY_FIELD)
                 for one in self.decoder.iter_records(batch, range(len(batch))):
                     if size_bytes < limit.size_bytes:
@@ -143,14 +124,13 @@ class FieldSearch:
                 self._list_paths(self._null_only[name].name if name in self._null_only else name)
             )
         }
-        count = size_bytes = 0
+        fields = {key: Field(AttributeType.JSON, one[1]) for key, one in probes.items()}
         faults: FaultCounts = {}
-        for batch in _read(scan, span, SEARCHED) if probes else ():
-            count, size_bytes = count + len(batch), size_bytes + batch.nbytes
-            decoded = self.decoder.decode(
-                batch, {key: Field(AttributeType.JSON, one[1]) for key, one in probes.items()}
-            )
-            self.decoder.count_faults(batch, decoded._replace(is_mistyped={}), faults)
+        for reading in (edge := EdgeScan(self.decoder, scan, span, SEARCHED)).read(fields):
+            self.decoder.count_faults(reading.verdicts, faults)
+            if not reading.misfits and not _list_present(reading):
+                continue
+            decoded = self.decoder.decode(batch := reading.fetch_newest_first(), fields)
             for key, (name, path) in probes.items():
                 is_null = decoded.columns[key].is_null
                 is_hit = np.ones(len(batch), np.bool_) if is_null is None else ~is_null
@@ -159,13 +139,13 @@ class FieldSearch:
                     hits = self.decoder.make_sample([*self.decoder.iter_records(batch, rows)])
                     self._infer(hits, {one for one, _ in probes.values()})
                     self.found.setdefault(name, NamedField(name, Field(AttributeType.DOUBLE, path)))
-            if not (probes := {key: one for key, one in probes.items() if one[0] not in self.found}):
-                break
+            for key in [key for key, one in probes.items() if one[0] in self.found]:
+                del probes[key], fields[key]
         if not self.found.keys() >= {*names}:
             paths = (one.field.path for one in self.decoder.find_fields(self._sample))
             self.seen.update((join_path(path), None) for path in paths if is_declarable(path))
-        self.searched_count = max(self.searched_count, count)
-        self.is_exhausted &= not SEARCHED.is_reached(count, size_bytes)
+        self.searched_count = max(self.searched_count, min(edge.count, SEARCHED.event_count or 0))
+        self.is_exhausted &= edge.is_complete
 
     def list_respelled(self) -> list[str]:
         """Return the names that have been found only in another case."""
@@ -175,7 +155,8 @@ class FieldSearch:
         """Replace each field that has been found in another case, if the newest records have the name as it is."""
         probes = {path.text: (name, path) for name in self.list_respelled() for path in self._list_paths(name)}
         fields = {key: Field(AttributeType.JSON, path) for key, (_, path) in probes.items()}
-        for batch in _read(scan, span, SEARCHED) if probes else ():
+        readings = EdgeScan(self.decoder, scan, span, SEARCHED).read(fields)
+        for batch in map(Reading.fetch_newest_first, filter(_list_present, readings)):
             for key, column in self.decoder.decode(batch, fields).columns.items():
                 rows = range(len(batch)) if column.is_null is None else np.flatnonzero(~column.is_null).tolist()
                 if rows and (name := probes[key][0]) in self.list_respelled():
@@ -211,21 +192,21 @@ class FieldSearch:
         faults: FaultCounts = {}
         for key in VALUE_FAULTS:  # The search for the names may have left the range.
             self.decoder.faults.pop(key, None)
-        limit, count, size_bytes = UNLIMITED if is_exhaustive else VERIFIED, 0, 0
-        for batch in _read(scan, span, limit):
-            count, size_bytes = count + len(batch), size_bytes + batch.nbytes
-            writer_count = self.decoder.writer_count
-            decoded, found = self.decoder.read(batch, self._get_fields(names))
+        edge = EdgeScan(self.decoder, scan, span, UNLIMITED if is_exhaustive else VERIFIED)
+        fields, writer_count = self._get_fields(names), self.decoder.writer_count
+        for first in edge.read(fields):
+            readings: Iterable[Reading] = [first]
             if self.decoder.writer_count > writer_count:
                 self._bind(names)
-                decoded, found = self.decoder.read(batch, self._get_fields(names))
-            misfits = {one.name: one for one in found}
-            widened |= {name for name, one in misfits.items() if one.wider is not None}
-            for one in misfits.values():
-                self._widen(one)
-            accepted = {name: mask for name, mask in decoded.is_mistyped.items() if name not in misfits}
-            self.decoder.count_faults(batch, decoded._replace(is_mistyped=accepted), faults)
-        self.is_verified = not limit.is_reached(count, size_bytes)
+                fields.update(self._get_fields(names))
+                readings, writer_count = edge.reader.read(first.records, fields), self.decoder.writer_count
+            for reading in readings:
+                widened |= {one.name for one in reading.misfits if one.wider is not None}
+                for one in reading.misfits:
+                    self._widen(one)
+                fields.update(self._get_fields(names))
+                self.decoder.count_faults(reading.verdicts, faults)
+        self.is_verified = edge.is_complete
         # An integer that fitted a long may not fit a double, and a time may not fit a finer unit.
         if changed := [name for name, one in self._get_fields(widened).items() if not one.kind.is_text]:
             self.verify(scan, span, changed, is_exhaustive=is_exhaustive)
@@ -327,16 +308,19 @@ def list_paths(name: str, prefixes: Iterable[tuple[Step, ...]]) -> list[FieldPat
 def find_any_path(decoder: RecordDecoder, scan: ScanPlan, paths: Iterable[FieldPath]) -> FieldPath | None:
     """Return one of these paths at which the newest records have a value."""
     fields = {one.text: Field(AttributeType.JSON, one) for one in paths}
-    for batch in _read(scan, ALL_TIME, SEARCHED):
-        for key, column in decoder.decode(batch, fields).columns.items():
-            if column.is_null is None or not column.is_null.all():
-                return fields[key].path
-    return None
+    readings = EdgeScan(decoder, scan, ALL_TIME, SEARCHED).read(fields)
+    return next((fields[key].path for one in readings for key in _list_present(one)), None)
+
+
+def _list_present(reading: Reading) -> list[str]:
+    return [key for key, one in reading.columns.items() if one.is_null is None or not one.is_null.all()]
 
 
 def list_newest_names(decoder: RecordDecoder, scan: ScanPlan, span: TimeRange) -> set[str]:
     """Return the names of the fields in the newest records of a time range, without waiting for writer schemas."""
-    records = [one for batch in _read(scan, span, NEWEST) for one in decoder.iter_records(batch, range(len(batch)))]
+    records = [
+        one for batch in read_batches(scan, span, NEWEST) for one in decoder.iter_records(batch, range(len(batch)))
+    ]
     sample, paths = decoder.make_sample(records), set[tuple[str, ...]]()
     documents = [as_object(sample.read(at)) or {} for at in range(len(sample))]
     payloads = [one.get(ENVELOPE_PAYLOAD) if find_envelope_type(one) else one for one in documents]
@@ -346,13 +330,6 @@ def list_newest_names(decoder: RecordDecoder, scan: ScanPlan, span: TimeRange) -
         paths.add(path)
         pending += [((*path, name), one) for name, one in (as_object(value) or {}).items()]
     return {join_path(FieldPath(one)) for one in paths if one}
-
-
-def _read(
-    scan: ScanPlan, span: TimeRange, limit: Limit, order: Order = Order.TIME_DESCENDING
-) -> Iterator[pa.RecordBatch]:
-    query = EventsQuery(span=span, columns=[*EVENT_KEY_COLUMNS, *PAYLOAD], order=order, limit_count=limit.event_count)
-    return limit.cut(EventsStream(replace(scan, counts=PlanCounts()), query))
 
 
 def _list_sampled_parts(scan: ScanPlan, span: TimeRange) -> Iterator[tuple[TimeRange, Limit, Order]]:

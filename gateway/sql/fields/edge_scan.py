@@ -1,0 +1,107 @@
+"""Scans of the newest or oldest records of a time range, up to a limit. They block."""
+
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from heapq import heappop, heappush, merge
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from store.model.events import TimeRange
+from store.model.fields import Field
+from store.model.queries import EventsQuery, Order
+from store.model.sources import Source
+from store.query.arrow_results import EventsStream
+from store.query.planner import PlanCounts, ScanPlan
+from store.query.record_blocks import PendingRecords, scan_records
+from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, Conditions
+
+from .decoder import PAYLOAD, RecordDecoder
+from .extended_source import extend_plan
+from .reader import FieldReader, Reading
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+EXCESS_MAX: Final = 4
+"""If blocks overlap in time, a scan reads up to this multiple of its limit to find all records within the limit."""
+
+
+class Limit(NamedTuple):
+    event_count: int | None
+    size_bytes: float
+
+    def is_reached(self, event_count: float, size_bytes: float) -> bool:
+        return (self.event_count is not None and event_count >= self.event_count) or size_bytes >= self.size_bytes
+
+
+def read_batches(
+    scan: ScanPlan, span: TimeRange, limit: Limit, order: Order = Order.TIME_DESCENDING
+) -> Iterator[pa.RecordBatch]:
+    query = EventsQuery(span=span, columns=[*EVENT_KEY_COLUMNS, *PAYLOAD], order=order, limit_count=limit.event_count)
+    size_bytes = 0
+    for batch in EventsStream(extend_plan(replace(scan, counts=PlanCounts())), query):
+        yield batch
+        if (size_bytes := size_bytes + batch.nbytes) >= limit.size_bytes:
+            return
+
+
+@dataclass
+class EdgeScan:
+    """Reads fields in whole blocks, so that later statements find them in the cache although new records arrive."""
+
+    decoder: RecordDecoder
+    scan: ScanPlan
+    span: TimeRange
+    limit: Limit
+    order: Order = Order.TIME_DESCENDING
+    count: int = 0
+    size_bytes: int = 0
+
+    def __post_init__(self) -> None:
+        self.reader = FieldReader(self.decoder, self.scan.cache)
+
+    @property
+    def is_complete(self) -> bool:
+        return not self.limit.is_reached(self.count, self.size_bytes)
+
+    def read(self, fields: Mapping[str, Field]) -> Iterator[Reading]:
+        """The caller may change `fields` between two readings."""
+        for reading in self._read(fields) if fields else ():
+            self.count += reading.verdicts[0].record_count
+            self.size_bytes += reading.verdicts[0].record_bytes
+            yield reading
+            if not fields or self.limit.is_reached(self.count / EXCESS_MAX, self.size_bytes):
+                return
+
+    def _read(self, fields: Mapping[str, Field]) -> Iterator[Reading]:
+        scan, span, count_max = replace(self.scan, counts=PlanCounts()), self.span, self.limit.event_count
+        if scan.cache is None:
+            for batch in read_batches(scan, span, self.limit, self.order):
+                yield from self.reader.read(batch, fields)
+            return
+        descending = self.order is Order.TIME_DESCENDING
+
+        def rank(one: PendingRecords) -> tuple[int, int]:
+            return (-one.last_ms, -one.first_ms) if descending else (one.first_ms, one.last_ms)
+
+        def scan_lazily(source: Source) -> Iterator[PendingRecords]:
+            """Begin with an empty block, so that the merge opens a source only when it reaches it."""
+            yield PendingRecords(source.span.first_ms, source.span.end_ms - 1, 0, list)
+            yield from scan_records(scan, source, span, (), Conditions((), None), descending=descending)
+
+        # The far end and the size of each block that an unread one may overlap, and the records of all other blocks.
+        overlapped, passed_count = list[tuple[int, int]](), 0
+        for pending in merge(*map(scan_lazily, scan.sources_in(span)), key=rank):
+            while overlapped and overlapped[0][0] <= rank(pending)[0]:
+                passed_count += heappop(overlapped)[1]
+            if self.limit.is_reached(passed_count, 0):
+                return
+            for records in pending.load()[:: -1 if descending else 1]:
+                count = min(size := len(records.block), count_max or size)
+                heappush(overlapped, (rank(pending)[1], count))
+                start = size - count if descending else 0
+                yield from self.reader.read(records.slice_rows(start, start + count), fields)
