@@ -93,14 +93,17 @@ def explain_mistyped(field: Field, cause: Cause) -> Cause:
 
 def infer_field(path: FieldPath, value: object) -> Field:
     """Return the field that reads a value in its own type."""
+    return Field(infer_kind(value), path)
+
+
+def infer_kind(value: object) -> AttributeType:
     if isinstance(value, bool):
-        return Field(AttributeType.BOOLEAN, path)
+        return AttributeType.BOOLEAN
     if isinstance(value, str):
-        return Field(AttributeType.STRING if parse_timestamp_ms(value) is None else AttributeType.TIMESTAMP, path)
+        return AttributeType.STRING if parse_timestamp_ms(value) is None else AttributeType.TIMESTAMP
     if (number := as_number(value)) is not None:
-        is_long = isinstance(number, int) and _is_long(number)
-        return Field(AttributeType.LONG if is_long else AttributeType.DOUBLE, path)
-    return Field(AttributeType.JSON, path)
+        return AttributeType.LONG if isinstance(number, int) and _is_long(number) else AttributeType.DOUBLE
+    return AttributeType.JSON
 
 
 def _explain(field: Field, document: object, taken: Container[FieldPath], *, has_values: bool) -> Cause:

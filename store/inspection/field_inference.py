@@ -20,7 +20,7 @@ from ..model.fields import AttributeType, Field, TimeUnit
 from ..model.schema import ATTRIBUTE_COUNT_MAX
 from ..model.time_formats import infer_time_format
 from ..model.timestamps import parse_timestamp_ms
-from .causes import infer_field
+from .causes import infer_kind
 from .documents import DEPTH_MAX, MEMBERS_MAX, as_list, as_number, as_object, parse_number
 from .samples import Sample
 from .schema_types import PROTOBUF_TIMESTAMP
@@ -201,7 +201,7 @@ class FieldSurvey:
 
 def fit_field(path: FieldPath, values: Sequence[object]) -> Field:
     """Return the narrowest field that reads all values. Quoted numbers are text, unless others have no quotes."""
-    kinds = {infer_field(path, one).kind for one in values}
+    kinds = {infer_kind(one) for one in values}
     if AttributeType.JSON in kinds or len(kinds) <= 1:
         return Field(kinds.pop() if len(kinds) == 1 else AttributeType.JSON, path)
     if all(isinstance(one, str) for one in values):
@@ -214,7 +214,7 @@ def fit_numbers(path: FieldPath, values: Sequence[object]) -> Field | None:
     """Return the field that reads the numbers among the values, in quotes or not, or None if there is no such field."""
     numbers, has_quoted = _list_numbers(values), any(parse_number(one) is not None for one in values)
     examples = [min(numbers), max(numbers)] if {*map(type, numbers)} == {int} else numbers
-    is_long = all(infer_field(path, one).kind is AttributeType.LONG for one in examples)
+    is_long = all(infer_kind(one) is AttributeType.LONG for one in examples)
     # A double would round the digits of a long quoted integer.
     if not numbers or (not is_long and has_quoted and all(isinstance(one, int) for one in numbers)):
         return None
@@ -226,7 +226,7 @@ def guess_field(path: FieldPath, values: Sequence[object], *, is_query: bool = F
 
     Existing queries depend on a name of two letters counting as a hint of a time, which `is_query` allows.
     """
-    kinds = Counter(infer_field(path, one).kind for one in values)
+    kinds = Counter(infer_kind(one) for one in values)
     if AttributeType.JSON in kinds or kinds.keys() == {AttributeType.BOOLEAN}:
         return fit_field(path, values)
     if kinds[AttributeType.TIMESTAMP] >= AGREEMENT_MIN * len(values):

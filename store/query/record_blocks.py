@@ -75,6 +75,8 @@ class RecordBlock(NamedTuple):
         if conditions and len(self.block):
             own = self._replace(block=take_rows(self.block, conditions.evaluate(self.block)))
         _, start, end = find_rows(own.block, span) if len(own.block) else (None, 0, 0)
+        if 0 < end - start == len(own.block) <= EVENTS_MAX:
+            return [own]
         edges = range(start - start % EVENTS_MAX, end, EVENTS_MAX) if start < end else ()
         return [own.slice_rows(max(start, at), min(end, at + EVENTS_MAX)) for at in edges]
 

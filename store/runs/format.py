@@ -24,6 +24,7 @@ on, a series copy (`series_format`) may precede both.
 
 import base64
 from collections.abc import Container, Mapping, Sequence
+from functools import cache
 from typing import TYPE_CHECKING, Final, cast
 from zlib import crc32
 
@@ -146,6 +147,7 @@ def decode_metadata(text: bytes) -> bytes:
         raise DamagedRunError(f"Cannot decompress the run's metadata: {error}") from error
 
 
+@cache
 def record_schema(*, is_late: bool) -> "pa.Schema":
     """Return the Arrow schema of a run's built-in columns, without the declared attributes."""
     import pyarrow as pa
@@ -289,6 +291,9 @@ def headers_to_arrow(sections: Spans) -> "pa.Array":
     import pyarrow as pa
 
     kind = cast("pa.ListType", record_schema(is_late=False).field("_headers").type)
+    if (sections.ends - sections.starts == 1).all():  # A section without headers is a single byte.
+        zeros = pa.py_buffer(bytes(4 * len(sections.starts) + 4))
+        return pa.Array.from_buffers(kind, len(sections.starts), [None, zeros], children=[pa.nulls(0, kind.value_type)])
     edges, names, values = scan_headers(sections)
     try:
         keys = spans_to_arrow(names).cast(pa.string())

@@ -20,7 +20,7 @@ class RecordCache:
     def __init__(self, cache: DecodedCache) -> None:
         self.shared: Final = cache
         self.owner_id: Final = cache.register(self)
-        self._entries = cast("ScanResistantCache[Hashable, Any]", cache.columns)
+        self._entries = cast("ScanResistantCache[Hashable, Any]", cache.derived)
 
     def get_many(self, keys: Iterable[Hashable]) -> list[Any]:
         return self._entries.get_many([(self.owner_id, key) for key in keys])

@@ -38,6 +38,7 @@ from store.model.fields import AttributeType, Field
 from store.model.schema import Schema
 from store.query.column_arrays import to_arrow_array
 from store.query.remote_source import read_event_keys
+from store.runs.format import column_to_spans, extract_headers
 from store.runs.run_records import RunRecords
 
 from .fidelity import DIFFERENT, Fidelity, Loss, to_text
@@ -119,6 +120,8 @@ class RecordDecoder:
         self._loop = asyncio.get_running_loop()
         self._requested = set[SchemaId]()
         self._denied_count = 0
+        self._described: tuple[object, list[Hashable]] = None, []
+        self._idle: dict[Hashable, AttributeDecoder] = {}
         self._last_uses: dict[Writer, tuple[int, int]] = {}
 
     @property
@@ -131,11 +134,16 @@ class RecordDecoder:
 
     def describe_states(self, fields: Mapping[str, Field]) -> list[Hashable]:
         """Return all that `read` depends on besides the records, for each field, or None if it cannot be repeated."""
-        # Whether a damaged binary value is noticed depends on all fields that are read.
-        is_binary = self._last_uses or self._requested
-        binary = (hash((*self._schemas.registered.kinds,)), frozenset(fields.values())) if is_binary else None
-        states = ((name, self.fidelities[one.path].describe_state(one)) for name, one in fields.items())
-        return [one and (name, one, self.reads_lines, self._reads_header_ids, binary) for name, one in states]
+        settings = self.reads_lines, self._reads_header_ids
+        if self._last_uses or self._requested:  # Whether a damaged binary value is noticed depends on all fields.
+            settings = self.describe_settings(), hash(frozenset(fields.values()))
+        states = [(name, self.fidelities[one.path].describe_state(one), settings) for name, one in fields.items()]
+        if (known := self._described)[0] != states:  # Text is much faster as a key than nested objects.
+            known = self._described = states, [one[1] and repr(one) for one in states]
+        return known[1]
+
+    def describe_settings(self) -> Hashable:
+        return self.reads_lines, self._reads_header_ids, hash((*self._schemas.registered.kinds,))
 
     def try_repeat(self, uses: SchemaUses) -> bool:
         """Note the writers of some records, or return False if a schema that they lacked has arrived."""
@@ -187,7 +195,7 @@ class RecordDecoder:
                 masks[name] = masks[name] & (False if found.is_null is None else found.is_null)
         decoded = decoded._replace(is_mistyped=masks)
         unfit = {one.name: one for one in (*misfits, *self._iter_misfits(batch, fields, decoded))}
-        verdicts, size_bytes = list[Verdict](), batch.nbytes
+        verdicts, size_bytes = list[Verdict](), sum(batch[one].nbytes for one in PAYLOAD)
         for name, field in fields.items():
             own = {key: decoded.faults.get(key) for key in (*VALUE_FAULTS, Fault.PARENT + name, Fault.ENVELOPE + name)}
             faults = {
@@ -219,9 +227,12 @@ class RecordDecoder:
         return find_fields(sample, None, is_wanted) if has_arrived else found
 
     def iter_records(self, batch: pa.RecordBatch, rows: Iterable[int]) -> Iterator[SampledRecord]:
-        for one in batch.take(from_numpy(np.fromiter(rows, np.int64))).to_pylist():
-            headers = [(h["key"], h["value"]) for h in one["_headers"] or ()] if self._reads_header_ids else []
-            yield SampledRecord(one["_partition"], Record(one["_offset"], one["_ts"], None, one["_value"], headers))
+        batch = batch if rows == range(len(batch)) else batch.take(from_numpy(np.fromiter(rows, np.int64)))
+        values = column_to_spans(batch["_value"]).to_list()
+        headers = extract_headers(batch["_headers"]) if self._reads_header_ids else [()] * len(batch)
+        keys = (one.tolist() for one in read_event_keys(batch))
+        for time_ms, partition, offset, value, own in zip(*keys, values, headers, strict=True):
+            yield SampledRecord(partition, Record(offset, time_ms, None, value, own))
 
     def _iter_misfits(
         self, batch: pa.RecordBatch, fields: Mapping[str, Field], decoded: DecodedAttributes
@@ -276,10 +287,14 @@ class RecordDecoder:
     ) -> DecodedAttributes:
         import pyarrow as pa
 
-        schema = replace(add_attributes(None, fields), reads_header_ids=self._reads_header_ids, reads_lines=reads_lines)
+        # A decoder is removed while it is in use, because it serves only one thread at a time.
+        if (decoder := self._idle.pop(key := (reads_lines, *fields.items()), None)) is None:
+            schema = replace(add_attributes(None, fields), reads_header_ids=self._reads_header_ids)
+            decoder = AttributeDecoder(replace(schema, reads_lines=reads_lines), self._schemas.registered)
         records = RunRecords(len(batch), lambda name: pa.chunked_array([batch[name]]))
         while True:
-            decoder = AttributeDecoder(schema, self._schemas.registered)
+            decoder.missing_schemas.clear()
+            decoder.writers.clear()
             decoded = decoder.decode_parts(records)
             own: SchemaUses = dict.fromkeys(decoder.missing_schemas)
             for position, writer in enumerate(decoder.writers):
@@ -287,7 +302,10 @@ class RecordDecoder:
                 first_ms, last_ms = read_event_keys(batch)[0][[0, -1]].tolist()
                 own[writer] = (last_ms - 1, position) if first_ms < last_ms else (first_ms, -position)
             if self.try_repeat(own):
-                (own if uses is None else uses).update(own)
+                if uses is not None:
+                    uses.update({one: use and max(use, uses.get(one) or use) for one, use in own.items()})
+                decoder.release_dictionaries()
+                self._idle = {key: decoder}
                 return decoded
 
     def _load_schemas(self, ids: Collection[SchemaId]) -> bool:

@@ -16,11 +16,11 @@ from store.model.queries import EventsQuery, Order
 from store.model.sources import Source
 from store.query.arrow_results import EventsStream
 from store.query.planner import PlanCounts, ScanPlan
-from store.query.record_blocks import PendingRecords, scan_records
-from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, Conditions
+from store.query.record_blocks import PendingRecords, RecordBlock, scan_records
+from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
 from .decoder import PAYLOAD, RecordDecoder
-from .extended_source import extend_plan
+from .extended_source import UNFILTERED, extend_plan
 from .reader import FieldReader, Reading
 
 if TYPE_CHECKING:
@@ -70,38 +70,37 @@ class EdgeScan:
 
     def read(self, fields: Mapping[str, Field]) -> Iterator[Reading]:
         """The caller may change `fields` between two readings."""
-        for reading in self._read(fields) if fields else ():
+        read = read_batches if self.scan.cache is None else scan_edge
+        parts = read(self.scan, self.span, self.limit, self.order) if fields else ()
+        for reading in (one for part in parts for one in self.reader.read(part, fields)):
             self.count += reading.verdicts[0].record_count
             self.size_bytes += reading.verdicts[0].record_bytes
             yield reading
             if not fields or self.limit.is_reached(self.count / EXCESS_MAX, self.size_bytes):
                 return
 
-    def _read(self, fields: Mapping[str, Field]) -> Iterator[Reading]:
-        scan, span, count_max = replace(self.scan, counts=PlanCounts()), self.span, self.limit.event_count
-        if scan.cache is None:
-            for batch in read_batches(scan, span, self.limit, self.order):
-                yield from self.reader.read(batch, fields)
+
+def scan_edge(scan: ScanPlan, span: TimeRange, limit: Limit, order: Order) -> Iterator[RecordBlock]:
+    """Yield blocks that include the first events in an order, up to the limit on their number."""
+    scan, descending = replace(scan, counts=PlanCounts()), order is Order.TIME_DESCENDING
+
+    def rank(one: PendingRecords) -> tuple[int, int]:
+        return (-one.last_ms, -one.first_ms) if descending else (one.first_ms, one.last_ms)
+
+    def scan_lazily(source: Source) -> Iterator[PendingRecords]:
+        """Begin with an empty block, so that the merge opens a source only when it reaches it."""
+        yield PendingRecords(source.span.first_ms, source.span.end_ms - 1, 0, list)
+        yield from scan_records(scan, source, span, (), UNFILTERED, descending=descending)
+
+    # The far end and the size of each block that an unread one may overlap, and the events of all other blocks.
+    overlapped, passed_count = list[tuple[int, int]](), 0
+    for pending in merge(*map(scan_lazily, scan.sources_in(span)), key=rank):
+        while overlapped and overlapped[0][0] < rank(pending)[0]:
+            passed_count += heappop(overlapped)[1]
+        if limit.is_reached(passed_count, 0):
             return
-        descending = self.order is Order.TIME_DESCENDING
-
-        def rank(one: PendingRecords) -> tuple[int, int]:
-            return (-one.last_ms, -one.first_ms) if descending else (one.first_ms, one.last_ms)
-
-        def scan_lazily(source: Source) -> Iterator[PendingRecords]:
-            """Begin with an empty block, so that the merge opens a source only when it reaches it."""
-            yield PendingRecords(source.span.first_ms, source.span.end_ms - 1, 0, list)
-            yield from scan_records(scan, source, span, (), Conditions((), None), descending=descending)
-
-        # The far end and the size of each block that an unread one may overlap, and the records of all other blocks.
-        overlapped, passed_count = list[tuple[int, int]](), 0
-        for pending in merge(*map(scan_lazily, scan.sources_in(span)), key=rank):
-            while overlapped and overlapped[0][0] <= rank(pending)[0]:
-                passed_count += heappop(overlapped)[1]
-            if self.limit.is_reached(passed_count, 0):
-                return
-            for records in pending.load()[:: -1 if descending else 1]:
-                count = min(size := len(records.block), count_max or size)
-                heappush(overlapped, (rank(pending)[1], count))
-                start = size - count if descending else 0
-                yield from self.reader.read(records.slice_rows(start, start + count), fields)
+        for whole in pending.load()[:: -1 if descending else 1]:
+            count = min(size := len(whole.block), limit.event_count or size)
+            yield (records := whole.slice_rows(size - count, size) if descending else whole.slice_rows(0, count))
+            times = records.block.timestamps
+            heappush(overlapped, (-times.item(0) if descending else times.item(-1), count))

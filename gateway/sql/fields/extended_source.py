@@ -16,6 +16,8 @@ from store.query.record_blocks import PendingRecords, RecordBlock, scan_records
 from store.runs.predicate_pushdown import Conditions
 from store.runs.reader import NO_EVENTS
 
+UNFILTERED: Final = Conditions((), None)
+
 
 class Extension:
     """The columns that one query needs. This class adds no fields to them.
@@ -24,9 +26,9 @@ class Extension:
     events a second time, in event order.
     """
 
-    def __init__(self, stored: Sequence[str] = (), conditions: Conditions | None = None) -> None:
+    def __init__(self, stored: Sequence[str] = (), conditions: Conditions = UNFILTERED) -> None:
         self.stored: Final = stored
-        self.conditions: Final = conditions or Conditions((), None)
+        self.conditions: Final = conditions
         self.is_merged = False
 
     def extend(self, records: RecordBlock) -> Iterable[Block]:

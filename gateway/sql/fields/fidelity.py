@@ -11,7 +11,7 @@ a probe shows something unusual.
 import json
 import math
 import re
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
@@ -97,10 +97,10 @@ class Fidelity:
         stated = self.stated and (self.stated.is_date, self._is_decimal)
         return field, stated, self.number_unit, self.has_far_time, is_document, self.rounded and (self.rounded, self.use)
 
-    def observe(self, field: Field, column: Column) -> None:
+    def observe(self, field: Field, load: Callable[[], Column]) -> None:
         """Note a column that the statement has read, also from the cache."""
         self._was_long |= field.kind is AttributeType.LONG
-        if self.shape and any(_iter_matches(column, NUMBER, self.shape)):
+        if self.shape and any(_iter_matches(load(), NUMBER, self.shape)):
             self.shape = None
 
     def list_probes(self, field: Field) -> list[Field]:
@@ -119,7 +119,7 @@ class Fidelity:
                 sizes, size_max = np.abs(times.values.view(np.int64)), INT64_MAX * field.cell_unit.per_second // 10**9
                 self.has_far_time |= bool(((sizes > size_max) & (sizes < INT64_MAX)).any())
             return times
-        self.observe(field, column)
+        self.observe(field, lambda: column)
         if field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use:
             texts = column.dictionary or ()
             if next(_iter_matches(column, '^"'), None) is not None:

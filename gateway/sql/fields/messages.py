@@ -187,12 +187,12 @@ def describe_other_case(topic: str, hidden: HiddenName) -> str:
 
 def warn_slow(decoder: RecordDecoder, fields: Mapping[str, Field]) -> TopicWarning:
     command = make_command(decoder, fields)
-    cause = f"every query decodes {', '.join(fields)} from the records of topic {decoder.topic.name!r}"
+    cause = f"{', '.join(fields)} must be decoded from all uncached records of topic {decoder.topic.name!r}"
     advice = "Attributes are faster, but these cannot be added. A schema has at most 256, so remove unused ones first."
     if any(one.is_logical and one.kind is AttributeType.JSON for one in fields.values()):
         advice = "An attribute cannot convert a whole list of decimals, so declare its elements."
     advice = advice if command is None else f"To store them as attributes, run: {command}"
-    message = f"This is slow, because {cause}. {advice}"
+    message = f"This can be slow, because {cause}. {advice}"
     warning = _make_warning(decoder, "missing", [*fields], FaultCount(cause=cause), message, command)
     return msgspec.structs.replace(warning, affects_result=False)
 

@@ -33,9 +33,13 @@ class Reading(NamedTuple):
     """The fields of some records."""
 
     records: RecordBlock | pa.RecordBatch
-    columns: Mapping[str, Column]
+    cells: Mapping[str, Column | NarrowColumn]
     verdicts: Sequence[Verdict]
     misfits: Sequence[Misfit] = ()
+
+    @property
+    def columns(self) -> dict[str, Column]:
+        return {name: one if isinstance(one, Column) else one.widen() for name, one in self.cells.items()}
 
     def fetch_newest_first(self) -> pa.RecordBatch:
         """Return the records of a backward scan. Only a `RecordBlock` is in ascending order."""
@@ -67,9 +71,9 @@ class FieldReader:
         verdicts: list[Verdict] = [one[1] for one in entries]
         if not self.decoder.try_repeat(verdicts[0].schemas):
             return None
-        columns = {name: one[0].widen() for name, one in zip(fields, entries, strict=True)}
+        columns = {name: one[0] for name, one in zip(fields, entries, strict=True)}
         for name, field in fields.items():
-            self.decoder.fidelities[field.path].observe(field, columns[name])
+            self.decoder.fidelities[field.path].observe(field, columns[name].widen)
         return Reading(records, columns, verdicts)
 
     def _try_decode(self, records: RecordBlock, identity: Hashable, fields: Mapping[str, Field]) -> Reading | None:

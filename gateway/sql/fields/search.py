@@ -10,17 +10,20 @@ for the remaining names. It then checks the types, because a sample proves nothi
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from copy import copy
 from dataclasses import replace
+from functools import cache, partial
+from hashlib import blake2b
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from store.decoding.connect_types import ENVELOPE_PAYLOAD, find_envelope_type, holds_decimals, parse_decimal
 from store.decoding.faults import VALUE_FAULTS
 from store.decoding.stated_types import NUMBERS, combine_types
-from store.inspection.causes import infer_field, normalize_steps
+from store.inspection.causes import infer_kind, normalize_steps
 from store.inspection.documents import as_number, as_object, is_declarable, show_value
 from store.inspection.field_binder import bind_field
 from store.inspection.field_inference import (
@@ -43,8 +46,8 @@ from store.query.planner import ScanPlan, data_span, intersect
 
 from ..number_texts import NUMBER
 from ..syntax_tree import fold_name
-from .decoder import FaultCount, FaultCounts, Misfit, RecordDecoder
-from .edge_scan import EdgeScan, Limit, read_batches
+from .decoder import FaultCount, FaultCounts, Misfit, RecordDecoder, SchemaUses
+from .edge_scan import EdgeScan, Limit, read_batches, scan_edge
 from .fidelity import DIFFERENT, Fidelity
 from .reader import Reading
 from .rewriting import NamedField
@@ -56,6 +59,8 @@ class Mixed(NamedTuple):
 
     cause: str
     kinds: Collection[AttributeType]
+    fit: Field | None = None
+    """The narrowest field for the sampled values, if their spelling does not matter."""
 
 
 NEWEST: Final = Limit(200, 2 << 20)
@@ -67,6 +72,7 @@ UNLIMITED: Final = Limit(None, float("inf"))
 HITS_MAX: Final = 20
 """The number of records from which the type of a field is inferred that only the search has found."""
 LISTED_NAMES_MAX: Final = 4_096
+OUTCOME_BYTES: Final = 4_096
 SPELLINGS_MAX: Final = 8
 _ANY_FIELD: Final = {"any": Field(AttributeType.LONG, FieldPath(("",)))}
 
@@ -93,27 +99,29 @@ class FieldSearch:
         self.is_exhausted = True
         self.is_verified = False
         """Whether the types have been checked against every record of the time range."""
-        self._sample = Sample(())
-        self._values: dict[str, Sequence[object]] = {}
+        self._load_sample: Callable[[], Sample] | None = None
         self._null_only: dict[str, NamedField] = {}
-        self._prefixes: list[tuple[Step, ...]] = [()]
+        self._prefixes: dict[tuple[Step, ...], None] = {(): None}
 
     def sample(self, scan: ScanPlan, span: TimeRange, names: Collection[str]) -> None:
         """Look for the names in a sample of a time range."""
-        records: dict[tuple[int, int], SampledRecord] = {}
-        for part, limit, order in _list_sampled_parts(scan, span):
-            size_bytes = 0
-            for batch in read_batches(scan, part, limit, order):
-                self.decoder.decode(batch, _ANY_FIELD)
-                for one in self.decoder.iter_records(batch, range(len(batch))):
-                    if size_bytes < limit.size_bytes:
-                        records[one.partition, one.record.offset] = one
-                        size_bytes += one.size_bytes
-            if part == span and len(records) < (limit.event_count or 0) and size_bytes < limit.size_bytes:
-                break
-        ordered = sorted(records.values(), key=lambda one: (one.record.timestamp_ms, one.record.offset))
-        self._sample = self.decoder.make_sample(ordered)
-        self._infer(self._sample, names)
+        parts, decoder = [*_list_sampled_parts(scan, span)], self.decoder
+        uses: SchemaUses = {}
+        # Only the outcome of a statement's first sample depends on nothing but the key.
+        shared, key = None if self._load_sample else scan.cache, None
+        self._load_sample = cache(partial(_read_sample, decoder, scan, parts, uses))
+        outcome = self.found, self.mixed, self.spellings, self._null_only, self._prefixes, decoder.fidelities
+        settings = decoder.describe_settings()
+        if shared is not None:
+            blocks = [[one.identify() for one in scan_edge(scan, *part)] for part in parts]
+            key = blake2b(repr((blocks, sorted(names), settings)).encode()).digest()
+            if (cached := shared.get_many([key])[0]) and decoder.try_repeat(cached[0]):
+                for own, known in zip(outcome, _copy_outcome(cached[1]), strict=True):
+                    own.update(known)
+                return
+        self._infer(sample := self._load_sample(), names)
+        if shared is not None and not sample.missing_schemas and settings == decoder.describe_settings():
+            shared.put(key, (uses, _copy_outcome(outcome)), OUTCOME_BYTES * (len(names) + len(uses)))
 
     def search(self, scan: ScanPlan, span: TimeRange, names: Collection[str]) -> None:
         """Look for the names, as they are spelled, in the newest records of a time range."""
@@ -141,8 +149,8 @@ class FieldSearch:
                     self.found.setdefault(name, NamedField(name, Field(AttributeType.DOUBLE, path)))
             for key in [key for key, one in probes.items() if one[0] in self.found]:
                 del probes[key], fields[key]
-        if not self.found.keys() >= {*names}:
-            paths = (one.field.path for one in self.decoder.find_fields(self._sample))
+        if self._load_sample and not self.found.keys() >= {*names}:
+            paths = (one.field.path for one in self.decoder.find_fields(self._load_sample()))
             self.seen.update((join_path(path), None) for path in paths if is_declarable(path))
         self.searched_count = max(self.searched_count, min(edge.count, SEARCHED.event_count or 0))
         self.is_exhausted &= edge.is_complete
@@ -174,11 +182,7 @@ class FieldSearch:
         """Record what the statement does with a field. Arithmetic makes numbers of mixed quoted and unquoted ones."""
         path = self.found[name].field.path
         self.decoder.fidelities[path].use |= use
-        if (
-            Use.ARITHMETIC in use
-            and name in self.mixed
-            and (fit := fit_field(path, self._values[name])).kind in NUMBERS
-        ):
+        if Use.ARITHMETIC in use and name in self.mixed and (fit := self.mixed[name].fit) and fit.kind in NUMBERS:
             self.found[name] = self.found[name]._replace(field=fit)
             del self.mixed[name]
 
@@ -214,7 +218,7 @@ class FieldSearch:
     def _widen(self, misfit: Misfit) -> None:
         """Take the wider type. A value that no type reads fails the statement only if that reads the record."""
         if (wider := misfit.wider) is not None:
-            kinds = {self.found[misfit.name].field.kind, infer_field(wider.path, misfit.value).kind}
+            kinds = {self.found[misfit.name].field.kind, infer_kind(misfit.value)}
             self.found[misfit.name] = self.found[misfit.name]._replace(field=wider)
             self.mixed.pop(misfit.name, None)
             if wider.kind.is_text:
@@ -232,7 +236,7 @@ class FieldSearch:
     def _infer(self, sample: Sample, names: Collection[str]) -> None:
         documents = [*map(sample.read, range(len(sample)))]
         if len(self._prefixes) == 1 and any(find_envelope_type(as_object(one) or {}) for one in documents):
-            self._prefixes.append((ENVELOPE_PAYLOAD,))
+            self._prefixes[ENVELOPE_PAYLOAD,] = None
         wanted = {word for name in names for path in self._list_paths(name) for word in normalize_steps(path.steps)}
         found = self.decoder.find_fields(sample, lambda step: wanted.issuperset(normalize_steps([step])))
         leaves = {one.field.path: one for one in found}
@@ -244,10 +248,9 @@ class FieldSearch:
                 if (leaf := leaves.get(path)) is None and not values:
                     continue
                 field = self._choose_field(leaf or _find_element(sample, path, values))
-                self._values[name] = values
                 if field.kind.is_text and len(examples := _list_examples(values)) > 1:
                     cause = f"{DIFFERENT} {' and '.join(map(show_value, examples))}"
-                    self.mixed[name] = Mixed(cause, {infer_field(path, one).kind for one in examples})
+                    self.mixed[name] = Mixed(cause, {*map(infer_kind, examples)}, fit_field(path, values))
                 self.found[name] = NamedField(_respell(name, path), field)
                 sparse += [name] if len(values) < len(documents) else []
                 break
@@ -297,6 +300,28 @@ class FieldSearch:
         return list_paths(name, self._prefixes)
 
 
+def _read_sample(
+    decoder: RecordDecoder, scan: ScanPlan, parts: Sequence[tuple[TimeRange, Limit, Order]], uses: SchemaUses
+) -> Sample:
+    records: dict[tuple[int, int], SampledRecord] = {}
+    for part, limit, order in parts:
+        size_bytes = 0
+        for batch in read_batches(scan, part, limit, order):
+            decoder.decode(batch, _ANY_FIELD, uses)
+            for one in decoder.iter_records(batch, range(len(batch))):
+                if size_bytes < limit.size_bytes:
+                    records[one.partition, one.record.offset] = one
+                    size_bytes += one.size_bytes
+        if order is Order.TIME_DESCENDING and not limit.is_reached(len(records), size_bytes):
+            break
+    ordered = sorted(records.values(), key=lambda one: (one.record.timestamp_ms, one.record.offset))
+    return decoder.make_sample(ordered)
+
+
+def _copy_outcome(parts: Iterable[dict[Any, Any]]) -> list[dict[Any, Any]]:
+    return [{at: replace(one) if isinstance(one, Fidelity) else copy(one) for at, one in own.items()} for own in parts]
+
+
 def list_paths(name: str, prefixes: Iterable[tuple[Step, ...]]) -> list[FieldPath]:
     """Return the paths that a name may stand for. In Kafka Connect's JSON, `payload.` can be left out."""
     spelled = FieldPath((0,)) if name == "[0]" else implied_path(name)
@@ -344,20 +369,20 @@ class _Members:
     """The members that some objects have, by their folded names. Those of the members are merged on demand."""
 
     def __init__(self, values: Sequence[object]) -> None:
-        self._values: dict[str, dict[str, list[object]]] = {}
+        self._objects = [*filter(None, map(as_object, values))]
+        self._spellings: dict[str, list[str]] = {}
         self._children: dict[str, _Members] = {}
-        for members in filter(None, map(as_object, values)):
-            for name, value in members.items():
-                self._values.setdefault(fold_name(name), {}).setdefault(name, []).append(value)
+        for name in set[str]().union(*self._objects):
+            self._spellings.setdefault(fold_name(name), []).append(name)
 
     def match(self, name: str) -> str | None:
         """Return a member's name as it is spelled, or else the first one that differs from it only in case."""
-        spellings = self._values.get(fold_name(name), {})
+        spellings = self._spellings.get(fold_name(name), [])
         return name if name in spellings else min(spellings, default=None)
 
     def enter(self, name: str) -> _Members:
         if name not in self._children:
-            self._children[name] = _Members(self._values[fold_name(name)][name])
+            self._children[name] = _Members([one.get(name) for one in self._objects])
         return self._children[name]
 
 
