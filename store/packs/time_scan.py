@@ -193,14 +193,27 @@ class PackSource:
         return decoder
 
     def list_pieces(self, span: TimeRange) -> list[tuple[int, int, int]]:
-        """Return the number and the inclusive time bounds of each piece that overlaps `span`."""
-        rows = np.flatnonzero((pieces := self._pieces).overlaps(span))
+        """Return the number and the inclusive time bounds of each joined piece that overlaps `span`."""
+        rows = np.flatnonzero((pieces := self._joined).overlaps(span))
         return [*zip(rows.tolist(), pieces.least_ms[rows].tolist(), pieces.greatest_ms[rows].tolist(), strict=True)]
 
     def read_piece(self, row: int, decoder: AttributeDecoder | None) -> tuple[Block, PartsReader]:
-        """Return all events of a piece, and a reader of their records that does not read the piece a second time."""
-        block, batches = self._read(self._pieces, row, decoder)
+        """Return the events of a joined piece, and a reader of their records that does not read it a second time."""
+        block, batches = self._read(self._joined, row, decoder)
         return block, partial(_pick_parts, batches) if batches else self.read_parts
+
+    @cached_property
+    def _joined(self) -> Pieces:
+        """The pieces, with up to four intact neighbors joined. Boundaries depend on offsets, and not on the query."""
+        firsts, ends, least, greatest, counts = pieces = self._pieces
+        shifts = np.log2(np.clip(4 * (ends - firsts), 1, BLOCK_EVENTS // 2)).astype(np.int64)
+        cells = np.where(pieces.is_known, firsts >> shifts, -1 - firsts)
+        is_first = np.ones(len(pieces), np.bool_)
+        is_first[1:] = (firsts[1:] != ends[:-1]) | (cells[1:] != cells[:-1]) | (shifts[1:] != shifts[:-1])
+        at, top = np.flatnonzero(is_first), np.maximum.reduceat
+        return Pieces(
+            firsts[at], top(ends, at), np.minimum.reduceat(least, at), top(greatest, at), np.add.reduceat(counts, at)
+        )
 
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
         if attributes:

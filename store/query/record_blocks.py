@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 from crc32c import crc32c
@@ -21,7 +21,7 @@ from ..encoding.arrow_buffers import from_numpy
 from ..index.time_index import find_rows
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import slice_block, take_rows
-from ..model.blocks import Block
+from ..model.blocks import BLOCK_EVENTS, Block
 from ..model.events import TimeRange
 from ..model.sources import Source
 from ..packs.time_scan import PackSource
@@ -36,8 +36,6 @@ from .planner import ScanPlan, add_virtual_columns, is_virtual, required_columns
 
 if TYPE_CHECKING:
     import pyarrow as pa
-
-EVENTS_MAX: Final = 4_096
 
 
 class RecordBlock(NamedTuple):
@@ -75,10 +73,10 @@ class RecordBlock(NamedTuple):
         if conditions and len(self.block):
             own = self._replace(block=take_rows(self.block, conditions.evaluate(self.block)))
         _, start, end = find_rows(own.block, span) if len(own.block) else (None, 0, 0)
-        if 0 < end - start == len(own.block) <= EVENTS_MAX:
+        if 0 < end - start == len(own.block) <= BLOCK_EVENTS:
             return [own]
-        edges = range(start - start % EVENTS_MAX, end, EVENTS_MAX) if start < end else ()
-        return [own.slice_rows(max(start, at), min(end, at + EVENTS_MAX)) for at in edges]
+        edges = range(start - start % BLOCK_EVENTS, end, BLOCK_EVENTS) if start < end else ()
+        return [own.slice_rows(max(start, at), min(end, at + BLOCK_EVENTS)) for at in edges]
 
 
 class PendingRecords(NamedTuple):
@@ -111,4 +109,4 @@ def scan_records(
             return RecordBlock(add_virtual_columns(source, block, names), source, read_parts).select(span, conditions)
 
         for row, *bounds in sorted(source.list_pieces(span), key=lambda one: -one[2] if descending else one[1]):
-            yield PendingRecords(bounds[0], bounds[1], EVENTS_MAX, partial(load_piece, row))
+            yield PendingRecords(bounds[0], bounds[1], BLOCK_EVENTS, partial(load_piece, row))

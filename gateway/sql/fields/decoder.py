@@ -32,6 +32,7 @@ from store.inspection.located_records import SampledRecord
 from store.inspection.samples import Sample
 from store.limits.nonblocking import before_long_work
 from store.model.blocks import Column
+from store.model.dictionaries import measure_strings
 from store.model.events import Record
 from store.model.field_paths import FieldPath, Step
 from store.model.fields import AttributeType, Field
@@ -51,6 +52,8 @@ PAYLOAD: Final = ("_value", "_headers")
 """The columns that a batch needs besides the event key."""
 DENIED_SCHEMAS_MAX: Final = 100
 """Binary values can seem to name any number of schemas. After this many denials, no further one is requested."""
+DICTIONARY_BYTES_MAX: Final = 2 << 20
+"""The columns that a statement decodes share a dictionary for each field, until one has this size."""
 WRITERS_MAX: Final = 200
 _ITEM_BYTES: Final = 512
 _NUMBERS: Final = (AttributeType.LONG, AttributeType.DOUBLE)
@@ -304,7 +307,9 @@ class RecordDecoder:
             if self.try_repeat(own):
                 if uses is not None:
                     uses.update({one: use and max(use, uses.get(one) or use) for one, use in own.items()})
-                decoder.release_dictionaries()
+                sizes = (measure_strings(one.dictionary or ()) for one in decoded.columns.values())
+                if max(sizes) > DICTIONARY_BYTES_MAX:
+                    decoder.release_dictionaries()
                 self._idle = {key: decoder}
                 return decoded
 

@@ -152,7 +152,8 @@ class Fidelity:
         return _set_cells(column, cells)
 
     def _find_rounded(self, field: Field, column: Column, texts: Column) -> Loss | None:
-        if np.diff(expand_strings(texts.dictionary or (), None, None)[0]).max(initial=0) <= _EXACT_DIGITS_MAX:
+        edges, _ = expand_strings(texts.dictionary or (), texts.values, texts.is_null)
+        if np.diff(edges).max(initial=0) <= _EXACT_DIGITS_MAX:
             return None
         for row, text in _iter_matches(texts, _LONG_DECIMAL if self._is_decimal else _LONG_NUMBER):
             number = cast("float", column.values[row].item())

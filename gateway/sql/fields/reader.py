@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from store.model.blocks import Column
-from store.model.dictionaries import StringTable, add_strings, make_table
+from store.model.dictionaries import measure_strings, try_as_table
 from store.model.fields import Field
 from store.query.record_blocks import RecordBlock
 from store.runs.record_cache import NarrowColumn, RecordCache
@@ -24,9 +24,6 @@ from .decoder import Misfit, RecordDecoder, Verdict
 
 if TYPE_CHECKING:
     import pyarrow as pa
-
-DICTIONARY_BYTES_MAX: Final = 2 << 20
-"""The blocks that one statement decodes share a dictionary for each field, until it has this size."""
 
 
 class Reading(NamedTuple):
@@ -50,7 +47,6 @@ class FieldReader:
     def __init__(self, decoder: RecordDecoder, cache: RecordCache | None) -> None:
         self.decoder: Final = decoder
         self._cache = cache
-        self._dictionaries: dict[str, StringTable] = {}
 
     def read(self, records: RecordBlock | pa.RecordBatch, fields: Mapping[str, Field]) -> Iterator[Reading]:
         """Yield the fields in one part, or in several for large records. The caller may change `fields` in between."""
@@ -88,12 +84,8 @@ class FieldReader:
         columns, verdicts, misfits = self.decoder.read(batch, fields)
         if cache is not None and not misfits and all(states) and states == self.decoder.describe_states(fields):
             for name, state, verdict in zip(fields, states, verdicts, strict=True):
-                column, table = columns[name], self._dictionaries.get(name)
-                if column.dictionary is not None:
-                    if table is None or table.size_bytes > DICTIONARY_BYTES_MAX:
-                        table = self._dictionaries[name] = make_table()
-                    codes = add_strings(table, column.dictionary, column.values, column.is_null)
-                    columns[name] = Column(codes, column.is_null, table)
-                narrow = NarrowColumn.of(columns[name])
-                cache.put((identity, state), (narrow, verdict), narrow.size_bytes + verdict.held_bytes, table)
+                narrow, strings = NarrowColumn.of(columns[name]), columns[name].dictionary or ()
+                table = try_as_table(strings)
+                size_bytes = narrow.size_bytes + verdict.held_bytes + (0 if table else measure_strings(strings))
+                cache.put((identity, state), (narrow, verdict), size_bytes, table)
         return Reading(records, columns, verdicts, misfits)
