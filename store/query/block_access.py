@@ -149,8 +149,9 @@ def _rank_descending(block: PendingBlock) -> int:
 
 def _unwrap(source: Source) -> tuple[Source, FilteredSource | None]:
     """Return the source that stores the events, and the wrapper that hides some of them, if there is one."""
-    is_hider = isinstance(source, FilteredSource) and not isinstance(source, BlockProvider)
-    return (source.unfiltered, source) if is_hider else (source, None)
+    if isinstance(source, BlockProvider):
+        return source, None
+    return (source.unfiltered, source) if isinstance(source, FilteredSource) else (source, None)
 
 
 def _lacks_strings(plan: ScanPlan, stored: Source, span: TimeRange, conditions: Conditions) -> bool:

@@ -15,7 +15,7 @@ import numpy as np
 from ..model.blocks import BLOCK_EVENTS, Block, Int64Array
 from ..model.events import EventKey, TimeRange
 from .block_access import PendingBlock, scan_by_time
-from .row_selection import MatchedBlock, Rows, RowSelector, Selection, to_index
+from .row_selection import MatchedBlock, Rows, RowSelector, Selection, is_provided, to_index
 
 OUTPUT_EVENTS: Final = 4 * BLOCK_EVENTS
 # A scan without a limit has rounds of this size from the start, so a long one leaves the event loop before it filters.
@@ -54,6 +54,8 @@ class OrderedScan:
         self._pending = scan_by_time(plan, plan.sources, span, selector.conditions, descending=descending, names=names)
         self._next: PendingBlock | None = None
         self._scanned_count = 0
+        # Provided blocks may be costly and large, so they are not read ahead.
+        self._is_lazy = is_provided(plan)
 
     def read(self, limit: int | None) -> Generator[Block, None, bool]:
         """Yield up to `limit` matching events in order, and return whether the scan is finished.
@@ -62,7 +64,8 @@ class OrderedScan:
         """
         self._next = next(self._pending, None)
         while (limit is None or limit > 0) and (self._buffer or self._next is not None):
-            bound_ms = self._fill_buffer(OUTPUT_EVENTS if limit is None else min(limit, OUTPUT_EVENTS), limit)
+            wanted = BLOCK_EVENTS if self._is_lazy else OUTPUT_EVENTS
+            bound_ms = self._fill_buffer(wanted if limit is None else min(limit, wanted), limit)
             if not self._buffer:
                 break
             if not (certain := self._take_certain(bound_ms)):
@@ -82,6 +85,7 @@ class OrderedScan:
             round_events = UNLIMITED_ROUND_EVENTS if limit is None else min(self._scanned_count, ROUND_EVENTS_MAX)
             pending: list[PendingBlock] = []
             end_count = max(self._scanned_count + round_events, 0 if bound_ms is None else BOUNDED_ROUND_EVENTS_MIN)
+            end_count = self._scanned_count if self._is_lazy else end_count
             while self._next is not None and self._is_within(self._next, bound_ms) and self._scanned_count <= end_count:
                 pending.append(self._next)
                 self._scanned_count += self._next.count

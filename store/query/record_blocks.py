@@ -62,7 +62,7 @@ class RecordBlock(NamedTuple):
             rows = source.rows(block.columns[ROW_NUMBER].values.astype(np.int64), VALUE_COLUMNS, is_bounded=True)
         else:
             rows = fetch_payload(source, block.partitions, block.offsets, VALUE_COLUMNS, read_parts)
-        payload = [one.chunk(0) if one.num_chunks == 1 else one.combine_chunks() for one in rows.columns]
+        payload = [one.chunks[0] if one.num_chunks == 1 else pa.concat_arrays(one.chunks) for one in rows.columns]
         keys = map(from_numpy, (block.timestamps, block.partitions, block.offsets))
         return pa.RecordBatch.from_arrays([*keys, *payload], names=[*EVENT_KEY_COLUMNS, *VALUE_COLUMNS])
 

@@ -22,7 +22,7 @@ import numpy as np
 from store.decoding.connect_types import INFINITE_DATES, INFINITE_TIMES
 from store.decoding.part_readers import overlay_column
 from store.decoding.python_json_fields import INT64_MAX
-from store.decoding.stated_types import NUMBERS, StatedType
+from store.decoding.stated_types import EXACT_DIGITS_MAX, NUMBERS, StatedType
 from store.inspection.time_units import choose_unit
 from store.model.blocks import Column
 from store.model.dictionaries import expand_strings
@@ -40,7 +40,6 @@ _CUT: Final = "no timestamp has both the range and the precision of its values, 
 UNKNOWN_UNIT: Final = "its unit is ambiguous"
 _JSON: Final = json.JSONDecoder(parse_int=str, parse_constant=int)  # It accepts any integer, and rejects NaN.
 _VERSION: Final = re.compile(r"(firmware|release|revision|build|(\b|_)(fw|ver))$", re.IGNORECASE)
-_EXACT_DIGITS_MAX: Final = 15
 _LONG_DECIMAL: Final = r"^[-+0. ]*[1-9](\.?[0-9]){15}"
 # Programs print a double with up to 17 digits, and not always with the closest ones.
 _LONG_NUMBER: Final = r"^([-+0. ]*[1-9](\.?[0-9]){17}|-?[0-9]{16,}$)"
@@ -95,7 +94,8 @@ class Fidelity:
             return None
         is_document = field.kind is AttributeType.JSON and Use.DOCUMENT in self.use
         stated = self.stated and (self.stated.is_date, self._is_decimal)
-        return field, stated, self.number_unit, self.has_far_time, is_document, self.rounded and (self.rounded, self.use)
+        rounded = self.rounded and (self.rounded, self.use)
+        return field, stated, self.number_unit, self.has_far_time, is_document, rounded
 
     def observe(self, field: Field, load: Callable[[], Column]) -> None:
         """Note a column that the statement has read, also from the cache."""
@@ -153,7 +153,7 @@ class Fidelity:
 
     def _find_rounded(self, field: Field, column: Column, texts: Column) -> Loss | None:
         edges, _ = expand_strings(texts.dictionary or (), texts.values, texts.is_null)
-        if np.diff(edges).max(initial=0) <= _EXACT_DIGITS_MAX:
+        if np.diff(edges).max(initial=0) <= EXACT_DIGITS_MAX:
             return None
         for row, text in _iter_matches(texts, _LONG_DECIMAL if self._is_decimal else _LONG_NUMBER):
             number = cast("float", column.values[row].item())

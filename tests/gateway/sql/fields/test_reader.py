@@ -18,7 +18,7 @@ from store.packs import time_scan
 from store.query import ordered_scan, record_blocks
 from tests.gateway.sql.fields.test_resolver import Topics, limit_searches, open_topics, to_rows
 from tests.gateway.sql.test_service import REQUESTER, START_MS
-from tests.support.partitions import append_with_retry, read_records
+from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.services import pause_service
 
@@ -101,7 +101,6 @@ async def test_cached_fields_give_duckdbs_results_and_exact_counts(tmp_path, mon
         # Blocks are also too large for one fetch, and overlap too much for an ordered scan.
         monkeypatch.setattr(payload_size, "PAYLOAD_BYTES_MAX", 1_500)
         monkeypatch.setattr(ordered_scan, "BUFFERED_EVENTS_MAX", 0)
-        monkeypatch.setattr(ordered_scan, "UNLIMITED_ROUND_EVENTS", 0)
         await check(topics, [one for one in rows if one["_key"] != key], plain)
 
 
@@ -119,16 +118,12 @@ async def test_a_type_does_not_depend_on_earlier_statements(tmp_path):
 async def test_each_compaction_removes_its_records_from_the_results(tmp_path):
     async with open_topics(tmp_path) as topics:
         node, configs = topics.node.node, {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}
-        for keys in [b"a", b"a", b"b", b"c"], [b"b"], [b"c"]:
+        for first, keys in enumerate([[b"a", b"a", b"b", b"c"], [b"a"], [b"b"]], 1):
             await topics.produce("t", [{"n": 1}] * len(keys), keys, configs=configs)
             await topics.rows("SELECT sum(n) FROM t")
-            log = node.partitions.get(node.topics.get("t"), 0)
-
-            async def is_compacted(log=log) -> bool:
-                topics.node.clock.advance(200_000)
-                await node.maintenance.packer.rewriter.rewrite_due()
-                return len(read_records(log)) == 3
-
-            await until_true(is_compacted)
-            expected = [(one.offset, 1) for one in read_records(log)]
+            topics.node.clock.advance(200_000)
+            await node.maintenance.packer.rewriter.rewrite_due()
+            history = node.partitions.get(topic := node.topics.get("t"), 0)._shard.history
+            await until_true(lambda: history.compacted_end(topic.topic_id.bytes, 0) == first + 3, deadline_s=30)  # noqa: B023
+            expected = [(first + at, 1) for at in range(3)]
             assert await topics.rows("SELECT _offset, n FROM t ORDER BY _ts") == expected

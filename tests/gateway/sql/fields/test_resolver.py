@@ -362,7 +362,8 @@ async def test_avro_and_protobuf_fields_wait_for_their_writer_schemas(tmp_path):
         await topics.produce("orders", [avro(ORDERS[1], {**geo, "qty": 400}, 1)])
         await topics.produce("orders", [avro(ORDERS[2], {**geo, "quantity": 600, "cancelled": False}, 2)])
         assert await topics.rows("SELECT geo.country, count(*) FROM orders GROUP BY ALL") == [("DE", 2)]
-        assert await topics.rows("SELECT sum(quantity) FROM orders WHERE NOT cancelled") == [(1000,)]
+        for _ in ("decoded", "cached"):
+            assert await topics.rows("SELECT sum(quantity) FROM orders WHERE NOT cancelled") == [(1000,)]
 
         trade = protobuf(trade_file(), "acme.Trade", {"symbol": "A", "quantity": 3, "other": {"x": 5}}, b"\x02\x02")
         await topics.produce("trades", [prefix(3) + trade, prefix(4) + trade])
