@@ -13,6 +13,7 @@ import numpy as np
 
 from store.model.blocks import Int64Array
 from store.model.schema import AttributeType, Schema
+from store.model.summaries import Summary
 from store.runs.reader import RunFile
 from store.runs.timestamp_units import counts_milliseconds
 
@@ -26,10 +27,8 @@ FINITE_MS_MAX: Final = INFINITE_US // 1_000
 def has_finite_times(run: RunFile, schema: Schema | None) -> bool:
     """Return whether all timestamps of a run are in DuckDB's range, so that DuckDB can read the file directly."""
     attributes = {} if schema is None else schema.attributes
-    summaries = run.description.summary.attributes
-    times = [
-        summaries[name] for name, kind in attributes.items() if kind is AttributeType.TIMESTAMP and name in summaries
-    ]
+    names = [name for name, kind in attributes.items() if kind is AttributeType.TIMESTAMP]
+    times = Summary.unpack(run.description.packed_summary, names).attributes.values()
     ends = [run.span.first_ms, run.span.end_ms - 1, *(end for one in times for end in (one.min, one.max))]
     return all(-FINITE_MS_MAX <= end <= FINITE_MS_MAX for end in ends if isinstance(end, int))
 

@@ -137,11 +137,16 @@ class SeriesWriter:
     def _verify(
         self, frame: SeriesFrame, layouts: Mapping[str, ColumnLayout], columns: Mapping[str, Column], rows: slice
     ) -> None:
+        heads = frame._replace(counts=[1] * len(frame.counts))
         for name, column in columns.items():
-            found, expected = frame.decode(layouts[name]), column.values[rows]
+            layout = layouts[name]
+            # Most tags are constant within a series, so one row of each piece has all their values.
+            is_tag = name in self._tables and not (layout.nulls or layout.values.plane_count or layout.values.bias)
+            found, expected = (heads if is_tag else frame).decode(layout), column.values[rows]
             values: NDArray[Any] = found.values
             if found.dictionary is not None:
                 values = add_strings(self._tables[name], found.dictionary).take(values)
+                values = _narrow(values).repeat(frame.counts) if is_tag else values
             elif values.dtype == np.float64:
                 values, expected = values.view(np.int64), expected.view(np.int64)
             is_null = False if column.is_null is None else column.is_null[rows]
@@ -200,6 +205,8 @@ class _FrameEncoder:
 
     def _add_stream(self, values: NDArray[Any]) -> StreamLayout:
         self._firsts.append(values[self._starts].astype(np.int64))
+        if values.itemsize == 1 and not values.any():
+            return StreamLayout(len(self._firsts) - 1, self.plane_count, 0, 0)
         steps = np.zeros(len(values), f"<i{min(8, 4 * values.itemsize)}")
         np.subtract(values[1:], values[:-1], out=steps[1:], dtype=steps.dtype)
         sample = np.sort(_sample(steps))

@@ -27,7 +27,7 @@ from tests.support.tiers import sampled
 
 TYPES = {
     "host": "string", "id": "long", "level": "double", "n": "long", "x": "double", "ok": "boolean",
-    "at": "timestamp(ns)", "doc": "json", "never": "string", "text": "string",
+    "at": "timestamp(ns)", "doc": "json", "never": "string", "text": "string", "rack": "string",
 }  # fmt: skip
 INDEXES = ["host", "id", "level", "_key"]
 SCHEMA = Schema.of(TYPES, (), INDEXES)
@@ -50,7 +50,7 @@ def make_event(random: Random, offset: int) -> Trade:
         "text": str(offset) * (60 if 1_500 < offset < 2_000 else 1),
         "extra": offset,
     }
-    content = orjson.dumps({name: one for name, one in value.items() if random.random() < 0.9})
+    content = orjson.dumps({name: one for name, one in value.items() if random.random() < 0.9} | {"rack": str(number)})
     return Trade(offset // 3, offset % 2, offset, b"\xff%d" % number, content, (), None, None, None, None, None)
 
 
