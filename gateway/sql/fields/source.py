@@ -20,12 +20,14 @@ from store.model.blocks import Block
 from store.model.events import TimeRange
 from store.model.fields import Field
 from store.model.queries import AggregateQuery, EventsQuery, Filter, Order, iter_conditions
+from store.model.time_agreement import Agreement
 from store.query.arrow_results import EventsStream, aggregate_table
 from store.query.column_arrays import to_arrow_array
 from store.query.event_executor import PAYLOAD_COLUMNS
 from store.query.planner import ScanPlan, count_in, data_span
 from store.query.record_blocks import RecordBlock
 from store.query.remote_source import RemoteSource
+from store.query.time_attributes import locate_times
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, Conditions
 
 from .decoder import PAYLOAD, FaultCounts, RecordDecoder, add_attributes
@@ -126,6 +128,9 @@ class FieldSource(RemoteSource):
         scan = _FieldScan(self, [*query.by, *(one.attribute or "_ts" for one in query.measures)], query.conditions)
         plan = scan.make_plan() if scan.fields else self.inner
         return aggregate_table(replace(plan, group_bytes_max=group_bytes_max), query)
+
+    def locate_times(self, name: str, values: TimeRange, span: TimeRange) -> tuple[Agreement, TimeRange]:
+        return (Agreement.NONE, span) if name in self.fields else locate_times(self.inner, name, values, span)
 
     def estimate(self, span: TimeRange) -> int:
         return count_in(self.inner.sources, span)

@@ -42,6 +42,7 @@ DIRECT = (
     "SELECT count(*) FROM t WHERE time < '2020-01-05 00:10:00' OR time IS NULL",
 )
 FINISHED = (
+    CHART.replace("(n)", "(extra)"),  # This field is undeclared.
     f"WITH c AS ({CHART}) FROM c ORDER BY b",
     "SELECT hour(w) AS h, w::DATE AS d, avg(n) FROM (SELECT time AS w, n FROM t) GROUP BY ALL ORDER BY ALL",
     "SELECT time_bucket('1 day', time::TIMESTAMPTZ, 'Asia/Tokyo') AS d, count(*) FROM t GROUP BY 1 ORDER BY 1",
@@ -62,7 +63,7 @@ def make_events(hour, unit, shape):
             times += [(ms + 299_999, (ms + 300_000) * per_ms - 1)]
         if shape == "apart" and minute in {20, 30}:
             times = [(ms, None if minute == 20 else (START_MS + 1_234_567) * per_ms)]
-        events += [(at, {"time": time, "host": host, "n": rng.randrange(1_000)}) for at, time in times]
+        events += [(at, {"time": time, "host": host, "extra": minute, "n": rng.randrange(1_000)}) for at, time in times]
     return events
 
 
@@ -116,6 +117,7 @@ async def test_results_follow_the_attribute_as_it_departs_from_event_time(tmp_pa
                     assert found.equals(expected), (shape, is_sealed, text)
                     assert text not in pushed or found.schema.metadata[b"from_index"] == b"1", (shape, text)
             if shape == "rounded":
+                assert "windows of" in (await run_query(sql, f"EXPLAIN {FINISHED[0]}"))[1][0].as_py()
                 assert "2 Parquet files" in (await run_query(sql, f"EXPLAIN {SCANNED}"))[1][0].as_py()
         assert (await sql.plan(CHART, (), REQUESTER)).schema == results[CHART].schema
         if unit == "ns":
