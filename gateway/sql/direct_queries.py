@@ -56,6 +56,7 @@ def build_direct_plan(
         layout=layout,
         paths=paths,
         topic=statement.tables[select.scope.table],
+        is_latest=bool(statement.latest),
         topic_schema=topic_schema,
         schema=pa.schema(zip(names, [layout.types[at] for at in layout.output_positions], strict=True)),
         parameters=frozenset(list_parameters(statement.tree)),

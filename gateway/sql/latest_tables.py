@@ -14,7 +14,8 @@ from store.errors import RegistryAwayError
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TIMESTAMP_MS_MIN
 from store.model.queries import AnyOf, Filter
-from store.query.latest_records import Conflicts, LatestRecords, find_spellings, select_latest
+from store.query.key_scan import KeyFacts
+from store.query.latest_records import Conflicts, LatestRecords, select_latest
 from store.query.planner import ScanPlan
 
 from .execution import StatementExecutor
@@ -46,39 +47,60 @@ async def open_latest_tables(
         for name in sorted(plans):
             conditions = filters.list_conditions(name, plans[name])
             alternatives.setdefault(statement.tables[name], []).append(conditions)
-        return {topic: select_latest(snapshots[topic].scan_plan, [AnyOf(own)]) for topic, own in alternatives.items()}
+        return {
+            topic: select_latest(snapshots[topic].scan_plan, [AnyOf(own)], snapshots[topic].prefix)
+            for topic, own in alternatives.items()
+        }
 
     found = await executor.run(select)
     scans = {name: found[statement.tables[name]].plan for name in statement.latest}
     warnings: list[TopicWarning] = []
-    views = node.materialized.list_definitions()
     for topic, one in found.items():
-        if one.keyless_count:
-            warnings.append(_describe_keyless(topic, one))
-        if one.has_mixed_key_schemas or await _are_several_schemas(one.key_schema_ids, node.streams.writer_schemas):
-            cause = "its keys have different schemas, and are compared as bytes"
-            advice = "If the key's type has changed, delete the topic and take a new snapshot."
-            warnings.append(_describe_stale(topic, one, cause, advice))
-        elif one.has_mixed_forms:
-            plan, conditions = snapshots[topic].scan_plan, [AnyOf(alternatives[topic])]
-            if (spelled := await _find_spellings(plan, conditions, node.streams.writer_schemas, executor)).key_count:
-                advice = f"Give all producers the same key serializer, and {_REWRITE}."
-                warnings.append(_describe_stale(topic, one, "keys have several spellings", advice, spelled))
-        if one.spread.key_count:
-            advice = (
-                f"Give all producers the same partitioner (in librdkafka, partitioner=murmur2_random), and {_REWRITE}."
-                " To delete such a key, send a tombstone to each of its partitions."
-            )
-            warnings.append(_describe_stale(topic, one, "keys are in several partitions", advice, one.spread))
         first_ms = min(filters.get_span(name).first_ms for name in plans if statement.tables[name] == topic)
-        if first_ms < (intact_ms := await _find_intact_ms(node, topic, snapshots[topic], now_ms)):
-            warnings.append(_describe_expired(topic, one, now_ms - intact_ms))
-        # The last window or match of a key does not claim to be the key's current state.
-        if topic in views and views[topic].query.kind in {QueryKind.ROW, QueryKind.DEDUPLICATION}:
-            cause = "a materialized view passes on neither tombstones nor the updates that its query omits"
-            advice = "For the current rows, query __latest of the original topic."
-            warnings.append(_describe_stale(topic, one, cause, advice))
+        warnings += await find_latest_warnings(
+            node, topic, snapshots[topic], one, executor, first_ms=first_ms, now_ms=now_ms
+        )
     return scans, warnings
+
+
+async def find_latest_warnings(  # noqa: PLR0913 - a choice and its statement
+    node: NodeApi,
+    topic: str,
+    snapshot: StreamSnapshot,
+    one: LatestRecords,
+    executor: StatementExecutor,
+    *,
+    first_ms: int,
+    now_ms: int,
+) -> list[TopicWarning]:
+    """Return the warnings about omitted or stale rows, for a statement that reads those from `first_ms` on."""
+    warnings: list[TopicWarning] = []
+    views, schemas = node.materialized.list_definitions(), node.streams.writer_schemas
+    if one.facts.keyless_count:
+        warnings.append(_describe_keyless(topic, one.facts))
+    if one.facts.has_mixed_key_schemas or await _are_several_schemas(
+        [*map(int.from_bytes, one.facts.key_prefixes)], schemas
+    ):
+        cause = "its keys have different schemas, and are compared as bytes"
+        advice = "If the key's type has changed, delete the topic and take a new snapshot."
+        warnings.append(_describe_stale(topic, one, cause, advice))
+    elif one.facts.has_mixed_forms and (spelled := await _find_spellings(one, schemas, executor)).key_count:
+        advice = f"Give all producers the same key serializer, and {_REWRITE}."
+        warnings.append(_describe_stale(topic, one, "keys have several spellings", advice, spelled))
+    if one.spread.key_count:
+        advice = (
+            f"Give all producers the same partitioner (in librdkafka, partitioner=murmur2_random), and {_REWRITE}."
+            " To delete such a key, send a tombstone to each of its partitions."
+        )
+        warnings.append(_describe_stale(topic, one, "keys are in several partitions", advice, one.spread))
+    if first_ms < (intact_ms := await _find_intact_ms(node, topic, snapshot, now_ms)):
+        warnings.append(_describe_expired(topic, one, now_ms - intact_ms))
+    # The last window or match of a key does not claim to be the key's current state.
+    if topic in views and views[topic].query.kind in {QueryKind.ROW, QueryKind.DEDUPLICATION}:
+        cause = "a materialized view passes on neither tombstones nor the updates that its query omits"
+        advice = "For the current rows, query __latest of the original topic."
+        warnings.append(_describe_stale(topic, one, cause, advice))
+    return warnings
 
 
 async def _are_several_schemas(ids: Sequence[int], schemas: WriterSchemas) -> bool:
@@ -89,13 +111,11 @@ async def _are_several_schemas(ids: Sequence[int], schemas: WriterSchemas) -> bo
         return True
 
 
-async def _find_spellings(
-    plan: ScanPlan, conditions: Sequence[Filter], schemas: WriterSchemas, executor: StatementExecutor
-) -> Conflicts:
-    found, missing = await executor.run(lambda _: find_spellings(plan, conditions, schemas.registered))
+async def _find_spellings(latest: LatestRecords, schemas: WriterSchemas, executor: StatementExecutor) -> Conflicts:
+    found, missing = await executor.run(lambda _: latest.find_spellings(schemas.registered))
     with suppress(RegistryAwayError):
         if [one for one in missing if await schemas.load(one)]:
-            found, _ = await executor.run(lambda _: find_spellings(plan, conditions, schemas.registered))
+            found, _ = await executor.run(lambda _: latest.find_spellings(schemas.registered))
     return found
 
 
@@ -137,13 +157,13 @@ def _describe_expired(topic: str, found: LatestRecords, age_ms: int) -> TopicWar
 def _describe_stale(
     topic: str, found: LatestRecords, cause: str, advice: str, conflicts: Conflicts | None = None
 ) -> TopicWarning:
-    count, (partition, offset) = conflicts or Conflicts(found.read_count)
+    count, (partition, offset) = conflicts or Conflicts(found.facts.read_count)
     keys = f": {count:,} in all, such as the one at offset {offset} of partition {partition}" if conflicts else ""
     return TopicWarning(
         topic=topic,
         problem="unchecked",
         count=count,
-        total=found.read_count,
+        total=found.facts.read_count,
         partition=partition,
         offset=offset,
         cause=cause,
@@ -151,7 +171,7 @@ def _describe_stale(
     )
 
 
-def _describe_keyless(topic: str, found: LatestRecords) -> TopicWarning:
+def _describe_keyless(topic: str, found: KeyFacts) -> TopicWarning:
     partition, offset = found.keyless_at
     return TopicWarning(
         topic=topic,

@@ -48,6 +48,7 @@ class DirectPlan:
     layout: ResultLayout
     paths: Sequence[Path]
     topic: str
+    is_latest: bool
     topic_schema: Schema | None
     schema: pa.Schema
     parameters: AbstractSet[str]

@@ -32,6 +32,7 @@ from store.model.fields import AttributeType
 from store.model.queries import RECORD_COLUMNS
 from store.model.schema import Schema
 from store.model.timestamps import format_nanoseconds
+from store.query.latest_records import select_latest
 
 from ..batched_result import BatchedResult
 from ..history.service import list_used_columns, merge_freshness
@@ -51,7 +52,7 @@ from .fields.hidden_names import HiddenFields
 from .fields.resolver import FieldResolver
 from .fields.source import MisfitError, get_filtered_plan
 from .information_schema import build_listing, list_readable_topics
-from .latest_tables import open_latest_tables
+from .latest_tables import find_latest_warnings, open_latest_tables
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_view_queries
@@ -261,7 +262,9 @@ class SqlService:
     def _is_current(self, requester: Requester | None, dialect: PostgresDialect | None, plan: DirectPlan) -> bool:
         """Return whether a cached plan reads the topic that its table name means to this requester now."""
         names = TableResolver(self._node, requester, is_postgres=dialect is not None)
-        if {*map(names.resolve, plan.paths)} - {plan.topic}:
+        if plan.is_latest and any(map(names.resolve, plan.paths)):
+            return False
+        if {*map(names.resolve_latest if plan.is_latest else names.resolve, plan.paths)} - {plan.topic}:
             return False
         return (topic := self._node.topics.find(plan.topic)) is not None and plan.has_schema(topic.schema)
 
@@ -301,16 +304,22 @@ class SqlService:
         check_access()
         executor.ticket.watch_erasures([plan.topic])
         finality = Finality.IF_PASSED if plan.reads_attributes else Finality.NO_ATTRIBUTES
-        snapshot = (await take_snapshots(self._node, {plan.topic: bound.query.span}, finality))[plan.topic]
+        spans = {plan.topic: ALL_TIME if plan.is_latest else bound.query.span}
+        snapshot = (await take_snapshots(self._node, spans, finality))[plan.topic]
         executor.use_snapshots([snapshot])
         if not plan.has_schema((scan := snapshot.scan_plan).schema):
             return None
         warnings = await snapshot.find_warnings(plan.attributes)
         warnings = warnings if plan.reads_time else omit_mistimed(warnings)
-        warnings = [
-            *warnings,
-            *await self._check_hidden(plan.hidden, {plan.topic: snapshot}, {plan.topic: bound.query.span}, request),
-        ]
+        warnings = [*warnings, *await self._check_hidden(plan.hidden, {plan.topic: snapshot}, spans, request)]
+        if plan.is_latest:
+            latest = await executor.run(
+                lambda _: select_latest(snapshot.scan_plan, bound.query.conditions, snapshot.prefix)
+            )
+            scan, first_ms, now_ms = latest.plan, bound.query.span.first_ms, (inputs.now_us or 0) // 1_000
+            warnings[:0] = await find_latest_warnings(
+                self._node, plan.topic, snapshot, latest, executor, first_ms=first_ms, now_ms=now_ms
+            )
 
         def start(_: SqlConnection) -> _StartedQuery:
             batches = stream_rows(plan, bound, scan)
@@ -322,7 +331,7 @@ class SqlService:
             executor.ticket.check()
             executor.close()
             batches = _yield_batches(rows, check_access)
-        meta = _merge_metadata(self._node, [snapshot], 1, warnings)
+        meta = _merge_metadata(self._node, [snapshot], 1 + plan.is_latest, warnings)
         return BatchedResult(schema=plan.schema, batches=batches, meta=meta, check_access=check_access)
 
     async def _check_hidden(
@@ -545,9 +554,7 @@ class SqlService:
                 if not is_listing(one) and name not in clauses
             }
         schemas = {name: one.schema for name, one in topics.items() if not one.is_view}
-        may_be_direct = (
-            plans_direct and len(statement.tables) == 1 and not (statement.explain_prefix or statement.latest)
-        )
+        may_be_direct = plans_direct and len(statement.tables) == 1 and not statement.explain_prefix
         others: dict[str, Sequence[str]] = {name: COLUMNS for name in topics if name not in schemas}
         others |= {name: [*one.by, *one.measures] for name, one in clauses.items()}
         binding = bind_names(statement.tree, schemas, others)

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from store.model.queries import AggregateQuery, EventsQuery
     from store.model.schema import Schema
     from store.query.planner import ScanPlan
+from store.query.prefix_cache import LogPrefix
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -234,6 +235,8 @@ class StreamSnapshot:
     release: Callable[[], None] = lambda: None
     deleted_ends: Sequence[int] = ()
     """For each partition, the offset below which a client has deleted the records, or `after` hides them."""
+    prefix: LogPrefix | None = None
+    """Set if the snapshot has the whole topic, from this node's replicas."""
 
 
 class StreamApi(Protocol):

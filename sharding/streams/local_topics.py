@@ -19,6 +19,7 @@ from store.index.tick_emission import Ledger
 from store.model.field_ids import FieldIds, select_ids
 from store.model.schema import Schema
 from store.model.ticks import LatePolicy, Tick, no_tick
+from store.query.prefix_cache import PrefixCache
 from store.runs.manifest import SplitManifest
 
 from ..api.backups import Origin
@@ -214,6 +215,7 @@ class LocalTopic:
         self.topic = topic
         self.history = history
         self.live_index: LiveTopic | None = None
+        self.prefix_cache: PrefixCache | None = None
         # Set while a failed index waits to be rebuilt.
         self.is_failed = False
         # The remote shards, the holders and the uploaded splits for which `history` was last updated.

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter, gt
 from typing import TypeVar
+from weakref import ref
 
 import anyio
 import anyio.to_thread
@@ -23,10 +24,11 @@ import anyio.to_thread
 from store.errors import DamagedPackError, DamagedRunError
 from store.index.filtered_source import FilteredSource, FromOffsetSource
 from store.index.lateness import NOTHING_LATE, LatenessClassifier
-from store.model.events import TimeRange
+from store.model.events import ALL_TIME, TimeRange
 from store.model.sources import Source
 from store.model.ticks import Tick
 from store.query.planner import ScanPlan
+from store.query.prefix_cache import LogPrefix, PrefixCache
 
 from ..api.admission import LedgerMark, QueryAdmission, find_ticket
 from ..api.turns import Turns
@@ -65,6 +67,7 @@ class QuerySnapshot:
     reading: ScanPlan
     lacks: Sequence[int] = ()
     first_split: int = 0
+    prefix: LogPrefix | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -320,7 +323,26 @@ class QuerySnapshots:
             ),
             lacks=damaged if live else [*damaged, *unsealed],
             first_split=historic[0].manifest.number if historic else 0,
+            prefix=None if may_lack or span != ALL_TIME else self._find_prefix(local, ends, deleted_ends),
         )
+
+    def _find_prefix(self, local: LocalTopic, ends: Sequence[int], deleted_ends: Sequence[int]) -> LogPrefix | None:
+        """Return a snapshot's cache, whose version has all that removes records or changes their attributes."""
+        topic, history, chains = local.topic, local.history, self.topics.shards_and_chains(local.topic)
+        if any(end != chain.newest.deleted_end for end, (_, chain) in zip(deleted_ends, chains, strict=False)):
+            return None
+        version: list[object] = [topic, deleted_ends, topic.schema and self.topics.schemas.registered.kinds]
+        version += [(chain, chain.applied_erasure_count) for _, chain in chains]
+        if topic.is_live and local.live_index is not None:
+            version.append(ref(local.live_index))
+        else:
+            version += history.sealed.number, [one.manifest for one in history.splits]
+            for partition, (shard, chain) in enumerate(chains):
+                compacted = [one for one in shard.history.spans(topic.topic_id, partition) if one.compacted_end]
+                version += max(chain.first_offset, chain.newest.log_start), compacted
+        if local.prefix_cache is None or local.prefix_cache.version != version:
+            local.prefix_cache = PrefixCache(history.record_cache.shared, version)
+        return LogPrefix(local.prefix_cache, ends)
 
     async def _find_erased(
         self, local: LocalTopic, span: TimeRange, live: Sequence[LivePartition] = (), *, may_lack: bool = False

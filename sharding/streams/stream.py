@@ -191,6 +191,7 @@ class TopicStream:
                 find_warnings,
                 pin.share().release,
                 found.view.deleted_ends,
+                found.view.prefix if consistency.level is ConsistencyLevel.LINEARIZABLE else None,
             )
 
     def report_damage(self, error: Exception) -> Exception | None:

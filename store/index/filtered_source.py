@@ -157,6 +157,11 @@ class TickRangeSource(FilteredSource):
         return nothing, firsts >= _get_cuts(self._until, partitions)
 
 
+def get_stored(source: Source) -> Source:
+    """Return the source inside all filters."""
+    return get_stored(source.unfiltered) if isinstance(source, FilteredSource) else source
+
+
 def _is_emitted(tick: Tick, block: Block) -> BoolArray:
     return (block.timestamps <= tick.watermark_ms) & (block.offsets < _get_cuts(tick, block.partitions))
 

@@ -112,6 +112,16 @@ class ScanResistantCache(Generic[K, V]):
         if self.on_added is not None:
             self.on_added(added_bytes)
 
+    def expect(self, key: K) -> None:
+        """Remove a key's value, and let its next one skip probation."""
+        with self._lock:
+            if key in self._main:
+                self._count(self._main.pop(key), main=-1)
+            elif key in self._probation:
+                self._count(self._probation.pop(key), probation=-1)
+            self._ghosts[key] = self._clock
+            self._evict()
+
     def recount(self, shared: SharedPart) -> None:
         """Account for the growth of a shared part, if a cached entry refers to it."""
         with self._lock:

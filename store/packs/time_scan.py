@@ -10,6 +10,7 @@ wait, the older half is emitted first and the rest is read again. A millisecond 
 
 from collections.abc import Generator, Hashable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property, partial
 from typing import Final, NamedTuple, Protocol
 
@@ -24,8 +25,9 @@ from ..model import summaries as aggregates
 from ..model.block_merge import BlockSlice, merge_slices, slice_block, take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array, Int64Array
 from ..model.byte_spans import Spans, concat_spans
+from ..model.dictionaries import encode_spans, make_table
 from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, Record, TimeRange
-from ..model.schema import Schema
+from ..model.schema import RECORD_KEY, Schema
 from ..model.summaries import Summary
 from ..model.ticks import Tick
 from ..records.batches import BatchHeader, RecordPositions, locate_records
@@ -215,6 +217,22 @@ class PackSource:
             firsts[at], top(ends, at), np.minimum.reduceat(least, at), top(greatest, at), np.add.reduceat(counts, at)
         )
 
+    def iter_keys(self, first_offset: int) -> Iterator[Block]:
+        """Yield the events from an offset on with their `_key`, piece by piece, beginning with the last piece."""
+        pieces = Pieces(np.maximum(self._joined.first_offsets, first_offset), *self._joined[1:])
+        for row in np.flatnonzero(pieces.end_offsets > first_offset)[::-1].tolist():
+            block, batches = self._read(pieces, row, None, wants_batches=True)
+            if block:
+                keys = encode_spans(make_table(), _pick_parts(batches, block.offsets, [Part.KEY]))
+                yield replace(block, columns={RECORD_KEY: keys})
+
+    def add_attributes(self, events: Block, attributes: Sequence[str]) -> Block:
+        """Decode the records of only these events. Raises OverflowError if they are too large together."""
+        if (decoder := self.make_decoder(attributes)) is None:
+            return events
+        keys, values, headers = self.read_parts(events.offsets, [*Part])
+        return replace(events, columns=decoder.decode_records([values], [keys], [headers]).columns)
+
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
         if attributes:
             found = (aggregates.summarize_block(block, attributes) for block in self.blocks(span, attributes))
@@ -310,11 +328,17 @@ class PackSource:
         return slice_block(block, _count_before(block, span.first_ms), _count_before(block, span.end_ms))
 
     def _read(
-        self, pieces: Pieces, row: int, decoder: AttributeDecoder | None, *, wants_masks: bool = False
+        self,
+        pieces: Pieces,
+        row: int,
+        decoder: AttributeDecoder | None,
+        *,
+        wants_masks: bool = False,
+        wants_batches: bool = False,
     ) -> tuple[Block, Sequence[RecordPositions]]:
         """Return a piece's events, and its batches if they were read. With `wants_masks`, the columns mark faults."""
         first, end, key = pieces.first_offsets.item(row), pieces.end_offsets.item(row), None
-        if (cache := self._cache if decoder is None else None) is not None:
+        if (cache := self._cache if decoder is None and not wants_batches else None) is not None:
             sealed = (self._cut, self._sealed_ms) if first < self._cut else None
             key = self.partition, first, end, pieces.counts.item(row), sealed, self._reader.find_version(first)
             if (cached := cache.get_many([key])[0]) is not None:

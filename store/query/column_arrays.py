@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..encoding.arrow_buffers import from_numpy, make_validity
+from ..encoding.arrow_buffers import find_nulls, from_numpy, make_validity, to_numpy
 from ..model.blocks import BoolArray, Column
-from ..model.dictionaries import expand_strings
+from ..model.dictionaries import encode_spans, expand_strings, make_table
+from ..runs.format import column_to_spans
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -25,6 +26,15 @@ def to_arrow_array(column: Column) -> pa.Array:
     offsets, data = expand_strings(column.dictionary, column.values, column.is_null)
     buffers = [make_validity(column.is_null), pa.py_buffer(offsets.data), pa.py_buffer(data)]
     return pa.Array.from_buffers(pa.string(), len(column), buffers)
+
+
+def to_column(array: pa.Array) -> Column:
+    """Reverse `to_arrow_array`."""
+    import pyarrow as pa
+
+    if array.type in {pa.string(), pa.binary()}:
+        return encode_spans(make_table(), [column_to_spans(array)])
+    return Column(to_numpy(array), find_nulls(array))
 
 
 def to_flag_array(flags: BoolArray) -> pa.Array:

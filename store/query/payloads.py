@@ -7,22 +7,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from ..index.filtered_source import FilteredSource
+from ..index.filtered_source import get_stored
 from ..limits.payload_size import check_payload_size
-from ..model.blocks import Int32Array, Int64Array
+from ..model.blocks import Block, Int32Array, Int64Array
 from ..model.byte_spans import Spans, make_spans
+from ..model.dictionaries import measure_texts
 from ..model.sources import Source
 from ..records.batches import encode_headers
 from ..records.picker import Part, PartsReader
 from ..runs.format import RECORD_COLUMNS, column_to_spans, headers_to_arrow, spans_to_arrow
 from ..runs.schema_evolution import StoredRun
+from .column_arrays import to_arrow_array
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 FETCH_EVENTS_MAX: Final = 1024
+T = TypeVar("T")
 
 
 def fetch_payload(
@@ -38,9 +41,9 @@ def fetch_payload(
     """
     import pyarrow as pa
 
-    stored = source
-    while isinstance(stored, FilteredSource):
-        stored = stored.unfiltered
+    stored = get_stored(source)
+    if (read_payload := getattr(stored, "read_payload", None)) is not None:
+        return read_payload(partitions, offsets, names)
     if isinstance(stored, StoredRun):
         return stored.rows(stored.rows_at(partitions, offsets), names, is_bounded=True)
     parts = [Part(RECORD_COLUMNS.index(name)) for name in names]
@@ -58,14 +61,28 @@ def fetch_payload(
     return pa.Table.from_arrays(arrays, names=list(names))
 
 
+def read_arrays(source: Source, events: Block, names: Sequence[str]) -> list[pa.Array]:
+    """Convert the columns that the events have, and fetch the others from their records."""
+    import pyarrow as pa
+
+    held = {name: events.columns[name] for name in names if name in events.columns}
+    texts = [measure_texts(one.dictionary, one.values, one.is_null) for one in held.values() if one.dictionary]
+    check_payload_size(sum(texts), len(events))
+    arrays = {name: to_arrow_array(one) for name, one in held.items()}
+    if others := [name for name in names if name not in held]:
+        payload = fetch_payload(source, events.partitions, events.offsets, others)
+        arrays |= {name: pa.concat_arrays(payload[name].chunks) for name in others}
+    return [arrays[name].view(pa.binary()) if name == "_key" else arrays[name] for name in names]
+
+
 def fetch_keys(source: Source, partitions: Int32Array, offsets: Int64Array) -> list[Spans]:
     pieces = fetch_pieces(len(offsets), lambda at: fetch_payload(source, partitions[at], offsets[at], ["_key"]))
     return [column_to_spans(one.column(0)) for one in pieces]
 
 
-def fetch_pieces(count: int, fetch: Callable[[slice], pa.Table]) -> Iterator[pa.Table]:
+def fetch_pieces(count: int, fetch: Callable[[slice], T], step: int = FETCH_EVENTS_MAX) -> Iterator[T]:
     """Fetch `count` rows in consecutive pieces, which become smaller whenever `fetch` raises OverflowError."""
-    start, step = 0, FETCH_EVENTS_MAX
+    start = 0
     while (step := min(step, count - start)) > 0:
         try:
             table = fetch(slice(start, start + step))

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ..errors import QueryTooLargeError
-from ..index.filtered_source import FilteredSource
+from ..index.filtered_source import FilteredSource, get_stored
 from ..index.lateness import NOTHING_LATE, LatenessClassifier
 from ..index.time_index import OFFSET_MAX, IndexSnapshot, find_rows
 from ..limits.nonblocking import before_long_work
@@ -328,9 +328,8 @@ def is_virtual(source: Source, name: str) -> bool:
     """Return whether `add_virtual_columns` must add a column to the blocks of a source other than a run."""
     if name != KEY:
         return name == ROW_NUMBER
-    while isinstance(source, FilteredSource):
-        source = source.unfiltered
-    return not (source.has_keys if isinstance(source, IndexSnapshot) else isinstance(source, StoredRun))
+    source = get_stored(source)
+    return not getattr(source, "has_keys", isinstance(source, StoredRun))
 
 
 def add_virtual_columns(source: Source, block: Block, names: Sequence[str]) -> Block:

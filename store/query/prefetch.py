@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from ..index.filtered_source import FilteredSource
+from ..index.filtered_source import get_stored
 from ..model.sources import Source
 from ..runs.predicate_pushdown import Conditions
 from ..runs.schema_evolution import StoredRun
@@ -13,8 +13,7 @@ OPENING_RUNS_MAX: Final = 8
 
 
 def find_remote_run(source: Source) -> StoredRun | None:
-    while isinstance(source, FilteredSource):
-        source = source.unfiltered
+    source = get_stored(source)
     return source if isinstance(source, StoredRun) and not source.is_local else None
 
 

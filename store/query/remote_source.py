@@ -17,19 +17,19 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import numpy as np
 
-from ..encoding.arrow_buffers import find_nulls, to_numpy
+from ..encoding.arrow_buffers import to_numpy
 from ..errors import InvalidQueryError
 from ..model import summaries
-from ..model.blocks import BLOCK_EVENTS, Block, Column, Int32Array, Int64Array
+from ..model.blocks import BLOCK_EVENTS, Block, Int32Array, Int64Array
 from ..model.events import ALL_TIME, Record, TimeRange
 from ..model.queries import AggregateQuery, AnyOf, Condition, EventsQuery
 from ..model.time_agreement import Agreement
+from ..runs.format import RECORD_COLUMNS
 from ..runs.predicate_pushdown import EVENT_KEY_COLUMNS
+from .column_arrays import to_column
 
 if TYPE_CHECKING:
     import pyarrow as pa
-
-RECORD_COLUMNS: Final = ("_partition", "_offset", "_ts", "_key", "_value", "_headers")
 
 
 class RemoteSource(ABC):
@@ -61,24 +61,28 @@ class RemoteSource(ABC):
             for start in range(0, len(batch), BLOCK_EVENTS):
                 rows = batch.slice(start, BLOCK_EVENTS)
                 timestamps, partitions, offsets = read_event_keys(rows)
-                yield Block(timestamps, partitions, offsets, {name: _to_column(rows[name]) for name in attributes})
+                yield Block(timestamps, partitions, offsets, {name: to_column(rows[name]) for name in attributes})
 
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> summaries.Summary:
         found = (summaries.summarize_block(block, attributes) for block in self.blocks(span, attributes))
         return summaries.merge_all(found, attributes)
 
-    def records(self, partitions: Int32Array, offsets: Int64Array, span: TimeRange = ALL_TIME) -> list[Record]:
-        """Fetch records. A `span` that contains them shortens the search."""
+    def read_at(
+        self, partitions: Int32Array, offsets: Int64Array, names: Sequence[str], span: TimeRange = ALL_TIME
+    ) -> Iterator[pa.RecordBatch]:
+        """Yield columns of the events at these places. A `span` that contains them shortens the search."""
         alternatives = [
             [Condition("_partition", "=", one), Condition("_offset", "in", tuple(offsets[partitions == one].tolist()))]
             for one in cast("list[int]", np.unique(partitions).tolist())
         ]
+        return self.read_events(EventsQuery(span=span, columns=names, conditions=[AnyOf(alternatives)]))
+
+    def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]:
         found: dict[tuple[int, int], Record] = {}
-        for batch in self.read_events(EventsQuery(span=span, columns=RECORD_COLUMNS, conditions=[AnyOf(alternatives)])):
-            columns: list[list[Any]] = [batch[name].to_pylist() for name in RECORD_COLUMNS]
-            for partition, offset, time_ms, key, value, headers in zip(*columns, strict=True):
-                pairs = [(one["key"], one["value"]) for one in headers or ()]
-                found[partition, offset] = Record(offset, time_ms, key, value, pairs)
+        for batch in self.read_at(partitions, offsets, RECORD_COLUMNS):
+            times, own_partitions, own_offsets = read_event_keys(batch)
+            records = zip(own_partitions.tolist(), to_records(own_offsets, times, batch), strict=True)
+            found |= {(partition, one.offset): one for partition, one in records}
         wanted: list[tuple[int, int]] = [*zip(partitions.tolist(), offsets.tolist(), strict=True)]
         if missing := [one for one in wanted if one not in found]:
             raise InvalidQueryError(
@@ -98,10 +102,7 @@ def read_event_keys(batch: pa.RecordBatch) -> tuple[Int64Array, Int32Array, Int6
     return to_numpy(timestamps), to_numpy(partitions), to_numpy(offsets)
 
 
-def _to_column(array: pa.Array) -> Column:
-    import pyarrow as pa
-
-    if not pa.types.is_string(array.type):
-        return Column(to_numpy(array), find_nulls(array))
-    encoded = cast("Any", array).dictionary_encode()
-    return Column(to_numpy(encoded.indices), find_nulls(array), encoded.dictionary.to_pylist())
+def to_records(offsets: Int64Array, times: Int64Array, payload: pa.RecordBatch | pa.Table) -> list[Record]:
+    keys, values, headers = (cast("list[Any]", payload[name].to_pylist()) for name in RECORD_COLUMNS)
+    pairs = [[(one["key"], one["value"]) for one in own or ()] for own in headers]
+    return [*map(Record, offsets.tolist(), times.tolist(), keys, values, pairs)]

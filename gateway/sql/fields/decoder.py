@@ -128,6 +128,10 @@ class RecordDecoder:
         self._last_uses: dict[Writer, tuple[int, int]] = {}
 
     @property
+    def writers(self) -> Collection[Writer]:
+        return self._last_uses
+
+    @property
     def writer_count(self) -> int:
         return len(self._last_uses)
 

@@ -17,10 +17,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from store.model.blocks import Column
 from store.model.dictionaries import measure_strings, try_as_table
 from store.model.fields import Field
+from store.query.latest_source import LatestSource
 from store.query.record_blocks import RecordBlock
 from store.runs.record_cache import NarrowColumn, RecordCache
 
 from .decoder import Misfit, RecordDecoder, Verdict
+from .latest_fields import try_read_latest
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -54,7 +56,11 @@ class FieldReader:
             yield Reading(records, *self.decoder.read(records, fields))
             return
         identity, count = records.identify(), len(records.block)
-        if reading := self._try_cached(records, identity, fields) or self._try_decode(records, identity, fields):
+        if (
+            reading := self._try_cached(records, identity, fields)
+            or self._try_latest(records, fields)
+            or self._try_decode(records, identity, fields)
+        ):
             yield reading
         else:
             yield from self.read(records.slice_rows(0, count // 2), fields)
@@ -71,6 +77,11 @@ class FieldReader:
         for name, field in fields.items():
             self.decoder.fidelities[field.path].observe(field, columns[name].widen)
         return Reading(records, columns, verdicts)
+
+    def _try_latest(self, records: RecordBlock, fields: Mapping[str, Field]) -> Reading | None:
+        block, source = records.block, records.source
+        columns = try_read_latest(self.decoder, source, block, fields) if isinstance(source, LatestSource) else None
+        return Reading(records, columns, [Verdict(len(block), 0, {}, {}, {})]) if columns else None
 
     def _try_decode(self, records: RecordBlock, identity: Hashable, fields: Mapping[str, Field]) -> Reading | None:
         """Return None if the records are too large together. That is cached too, under the bare identity."""

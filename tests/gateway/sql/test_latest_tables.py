@@ -14,7 +14,7 @@ from sharding.shards.commands.splits import RaiseLogStart
 from store.decoding.schema_cache import SchemaKind, SchemaText
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.model.events import Record
-from store.query import latest_records
+from store.query import key_index, key_scan, latest_records
 from tests.sharding.access.samples import acl
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
@@ -75,6 +75,8 @@ async def test_the_table_follows_the_log_in_every_kind_of_topic(tmp_path, monkey
         await node.node.erasures.erase("t", expected[0][0])
         monkeypatch.setattr(latest_records, "KEYS_MAX", 16)
         monkeypatch.setattr(latest_records, "BUFFERED_MIN", 8)
+        monkeypatch.setattr(key_scan, "BUFFERED_MIN", 8)
+        monkeypatch.setattr(key_index, "measure_room", lambda: 0)
         assert await read(sql, "SELECT _key, epoch_ms(_ts), n FROM t.__latest ORDER BY 1") == expected[1:]
         monkeypatch.setattr(latest_records, "RESULT_KEYS_MAX", len(expected) - 2)
         with pytest.raises(QueryTooLargeError, match="current keys"):
