@@ -24,6 +24,7 @@ from raft.tasks import start_periodic, start_service
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache
 from store.runs.columns import CACHE_BYTES_MAX, DecodedCache
 from store.runs.manifest import SplitManifest
+from store.runs.record_cache import RecordCache
 
 from ..api.admission import QueryAdmission
 from ..api.partitions import PartitionApi
@@ -623,13 +624,18 @@ class TimeServices:
             self._hide_erased([command.topic_id])
 
     def _hide_erased(self, topic_ids: Iterable[bytes]) -> None:
-        """Rebuild the indexes of topics that are not streams, so that they omit erased records.
+        """Drop cached values, and rebuild the indexes of topics that are not streams to omit erased records.
 
         A stream's index keeps them, because they count for its results, and queries filter them out.
         """
         for topic_id in topic_ids:
-            local = self.topics.by_id.get(topic_id)
-            if local is not None and not local.topic.is_live:
+            if (local := self.topics.by_id.get(topic_id)) is None:
+                continue
+            # Entries that running queries still add are removed when the old caches are collected.
+            for old in filter(None, (local.history.record_cache, local.prefix_cache)):
+                self._cache.release(old.owner_id)
+            local.history.record_cache, local.prefix_cache = RecordCache(self._cache), None
+            if not local.topic.is_live:
                 self.rebuild_index(topic_id)
 
 

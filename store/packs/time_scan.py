@@ -140,6 +140,10 @@ class PackSource:
 
     @property
     def count(self) -> int:
+        return self._count
+
+    @cached_property
+    def _count(self) -> int:
         return 0 if self.span.is_empty else max(1, self.estimate(self._requested))
 
     @property

@@ -114,7 +114,7 @@ class FieldSearch:
         settings = decoder.describe_settings()
         if shared is not None:
             blocks = [[one.identify() for one in scan_edge(scan, *part)] for part in parts]
-            key = blake2b(repr((blocks, sorted(names), settings)).encode()).digest()
+            key = blake2b(repr((blocks, sorted(names), sorted(self.declared), settings)).encode()).digest()
             if (cached := shared.get_many([key])[0]) and decoder.try_repeat(cached[0]):
                 for own, known in zip(outcome, _copy_outcome(cached[1]), strict=True):
                     own.update(known)

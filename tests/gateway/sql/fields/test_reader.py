@@ -3,6 +3,7 @@
 import json
 import random
 from collections import Counter
+from itertools import cycle
 
 import duckdb
 import pyarrow as pa
@@ -10,14 +11,19 @@ import pytest
 
 from gateway.sql.fields.decoder import RecordDecoder
 from sharding.api.topics import NewTopic
+from store.encoding.compression import Compression
 from store.errors import InvalidQueryError
 from store.limits import payload_size
 from store.model.events import Record
 from store.model.schema import Schema
 from store.packs import time_scan
 from store.query import ordered_scan, record_blocks
+from store.records.batches import encode_batch
 from tests.gateway.sql.fields.test_resolver import Topics, limit_searches, open_topics, to_rows
-from tests.gateway.sql.test_service import REQUESTER, START_MS
+from tests.gateway.sql.test_service import REQUESTER, START_MS, run_query, run_sql_service
+from tests.sharding.remote import pack_sites
+from tests.sharding.remote.pack_sites import short_pauses  # noqa: F401
+from tests.support import partitions
 from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.services import pause_service
@@ -79,7 +85,8 @@ async def check(topics: Topics, rows: list[dict], plain: duckdb.DuckDBPyConnecti
 
 @pytest.mark.parametrize("schema", [None, Schema.of({"n": "long"})], ids=["plain", "stream"])
 async def test_cached_fields_give_duckdbs_results_and_exact_counts(tmp_path, monkeypatch, work, schema):
-    rows, plain = [], duckdb.connect()
+    rows, plain, codecs = [], duckdb.connect(), cycle(Compression)
+    monkeypatch.setattr(partitions, "encode_batch", lambda *a, **k: encode_batch(*a, **k, compression=next(codecs)))
     async with open_topics(tmp_path) as topics:
         node = topics.node.node
         await pause_service("erase")
@@ -98,6 +105,8 @@ async def test_cached_fields_give_duckdbs_results_and_exact_counts(tmp_path, mon
         assert 0 < work["records"] < len(rows) / 2
 
         await node.erasures.erase("t", key := next(one["_key"] for one in rows if one["_key"] != rows[333]["_key"]))
+        (cache := node.time.caches).remove_released()
+        assert cache.derived.size_bytes == 0
         # Blocks are also too large for one fetch, and overlap too much for an ordered scan.
         monkeypatch.setattr(payload_size, "PAYLOAD_BYTES_MAX", 1_500)
         monkeypatch.setattr(ordered_scan, "BUFFERED_EVENTS_MAX", 0)
@@ -127,3 +136,32 @@ async def test_each_compaction_removes_its_records_from_the_results(tmp_path):
             await until_true(lambda: history.compacted_end(topic.topic_id.bytes, 0) == first + 3, deadline_s=30)  # noqa: B023
             expected = [(first + at, 1) for at in range(3)]
             assert await topics.rows("SELECT _offset, n FROM t ORDER BY _ts") == expected
+
+
+async def test_a_declaration_ends_the_warning_about_a_spelling(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"user_id": 1}, {"userId": 2}], schema=Schema.of({"n": "long"}))
+        assert await topics.warnings(text := "SELECT sum(user_id) FROM t")
+        await topics.run_command("timesplit topics alter t --attribute userId=long")
+        assert not await topics.warnings(text)
+
+
+async def test_results_follow_eviction_and_retention(tmp_path, monkeypatch):
+    async def check_from(first, end):
+        found = await run_query(sql, "SELECT count(n), sum(n) FROM t WHERE n >= 0")
+        assert to_rows(found) == [(end - first, sum(range(first, end)))]
+
+    monkeypatch.setattr(pack_sites, "make_value", lambda n: json.dumps({"n": n, "pad": "x" * 3_000}).encode())
+    async with (
+        pack_sites.pack_site(tmp_path, pack_sites.EVICTED) as site,
+        run_sql_service(site.running[0], tmp_path) as sql,
+    ):
+        for end in (100, 200):
+            await site.write(end - 100, end, step_ms=1_000)
+            await check_from(0, end)
+            await site.until_evicted(end - 70)
+            await check_from(0, end)
+        await site.configure({"retention.ms": "90000"})
+        await site.first.maintenance.retention.expire_all()
+        assert 0 < site.partition.log_start < 200
+        await check_from(site.partition.log_start, 200)
