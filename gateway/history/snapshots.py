@@ -4,7 +4,7 @@ Any node takes a snapshot of any topic. The exception is a cluster that does not
 is redirected to a node that has replicas of all its topics.
 """
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import TypeVar
 
@@ -15,12 +15,17 @@ from sharding.errors import NotReplicatedHereError
 from sharding.services.stream_access import open_stream
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError
 from store.model.events import TimeRange
+from store.model.queries import Filter
 
 T = TypeVar("T")
 
 
 async def take_snapshots(
-    node: NodeApi, spans: Mapping[str, TimeRange], finality: Finality, consistency: Consistency = LINEARIZABLE
+    node: NodeApi,
+    spans: Mapping[str, TimeRange],
+    finality: Finality,
+    consistency: Consistency = LINEARIZABLE,
+    conditions: Sequence[Filter] = (),
 ) -> dict[str, StreamSnapshot]:
     """Take a snapshot of each topic for its time range, and return them by topic. The caller releases them.
 
@@ -33,7 +38,9 @@ async def take_snapshots(
     found: dict[str, StreamSnapshot] = {}
     try:
         for topic, span in spans.items():
-            found[topic] = await streams[topic].take_snapshot(span, consistency=consistency, finality=finality)
+            found[topic] = await streams[topic].take_snapshot(
+                span, consistency=consistency, finality=finality, conditions=conditions
+            )
     except BaseException:
         release_snapshots(found.values())
         raise

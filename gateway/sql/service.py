@@ -305,7 +305,8 @@ class SqlService:
         executor.ticket.watch_erasures([plan.topic])
         finality = Finality.IF_PASSED if plan.reads_attributes else Finality.NO_ATTRIBUTES
         spans = {plan.topic: ALL_TIME if plan.is_latest else bound.query.span}
-        snapshot = (await take_snapshots(self._node, spans, finality))[plan.topic]
+        conditions = () if plan.is_latest else bound.query.conditions
+        snapshot = (await take_snapshots(self._node, spans, finality, conditions=conditions))[plan.topic]
         executor.use_snapshots([snapshot])
         if not plan.has_schema((scan := snapshot.scan_plan).schema):
             return None
@@ -360,7 +361,9 @@ class SqlService:
         if is_running or is_respelled or binding.references:
             reads_attributes = matches or statement.columns is None or not statement.columns <= RECORD_COLUMNS
             finality = Finality.IF_PASSED if is_running and reads_attributes else Finality.NO_ATTRIBUTES
-            snapshots = await take_snapshots(self._node, spans, finality)
+            if purpose is Purpose.RUN and len(schemas) == 1 and not (matches or statement.latest or binding.references):
+                snapshots = await self._take_filtered(schemas, filters, spans, finality)
+            snapshots = snapshots or await take_snapshots(self._node, spans, finality)
             executor.use_snapshots([*snapshots.values()])
         executor.use_sandbox(sandbox := self._sandboxes.authorize(requester, topics))
         fields = None
@@ -398,6 +401,21 @@ class SqlService:
             executor.use_sandbox(msgspec.structs.replace(sandbox, is_serial=draft.orders_quoted_numbers))
         draft.listings = await self._open_listings(analyzed, request)
         return _OpenStatement(draft, filters, snapshots, topics)
+
+    async def _take_filtered(
+        self,
+        schemas: Mapping[str, Schema | None],
+        filters: TableFilters,
+        spans: Mapping[str, TimeRange],
+        finality: Finality,
+    ) -> Mapping[str, StreamSnapshot]:
+        """Take a snapshot for the filter of a statement's only table, unless the types of its columns have changed."""
+        [(name, schema)], [topic] = schemas.items(), spans
+        found = await take_snapshots(self._node, spans, finality, conditions=filters.get_conjuncts(name))
+        current = found[topic].scan_plan.schema
+        if (current and current.attributes) != (schema and schema.attributes):
+            found.pop(topic).release()
+        return found
 
     async def _open_listings(self, analyzed: AnalyzedStatement, request: _Request) -> dict[str, Callable[[], pa.Table]]:
         """Define the functions of PostgreSQL's catalog that a statement uses, and return builders of its listings."""

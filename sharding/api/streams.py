@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from store.inspection.time_survey import TimeSurvey
     from store.inspection.topic_warnings import TopicWarning
     from store.model.events import TimeRange
-    from store.model.queries import AggregateQuery, EventsQuery
+    from store.model.queries import AggregateQuery, EventsQuery, Filter
     from store.model.schema import Schema
     from store.query.planner import ScanPlan
 from store.query.prefix_cache import LogPrefix
@@ -276,8 +276,12 @@ class StreamApi(Protocol):
         consistency: Consistency = LINEARIZABLE,
         finality: Finality = Finality.NEVER,
         after: str | None = None,
+        conditions: Sequence[Filter] = (),
     ) -> StreamSnapshot:
-        """Return a snapshot of the topic that is complete at least within the time range. See `events` for `after`."""
+        """Return a snapshot of the topic that is complete at least within the time range. See `events` for `after`.
+
+        It may lack events that fail the `conditions`.
+        """
         ...
 
     async def offsets(self, span: TimeRange, *, consistency: Consistency = LINEARIZABLE) -> OffsetsResult: ...

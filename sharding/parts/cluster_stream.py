@@ -22,7 +22,7 @@ from store.inspection.attribute_warnings import Inspection
 from store.inspection.proposal import Proposal
 from store.inspection.time_survey import TimeSurvey
 from store.model.events import TimeRange
-from store.model.queries import AggregateQuery, Complete, EventsQuery
+from store.model.queries import AggregateQuery, Complete, EventsQuery, Filter
 from store.model.schema import Schema
 from store.query.arrow_results import EventsProgress, EventsStream
 from store.query.planner import ScanPlan
@@ -167,11 +167,14 @@ class ClusterStream(TopicStream):
         consistency: Consistency = LINEARIZABLE,
         finality: Finality = Finality.NEVER,
         after: str | None = None,
+        conditions: Sequence[Filter] = (),
     ) -> StreamSnapshot:
         await self._demand_for_snapshot(consistency, finality)
         if self._prefers_local():
             try:
-                return await super().take_snapshot(span, consistency=consistency, finality=finality, after=after)
+                return await super().take_snapshot(
+                    span, consistency=consistency, finality=finality, after=after, conditions=conditions
+                )
             except REPLICA_ERRORS as error:
                 self._on_local_failure(error)
         options = ReadOptions(

@@ -23,11 +23,13 @@ from store.inspection.time_survey import TimeSurvey
 from store.inspection.topic_warnings import TopicWarning
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.events import ALL_TIME, TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
-from store.model.queries import RECORD_COLUMNS, AggregateQuery, Complete, EventsQuery, iter_conditions
+from store.model.queries import RECORD_COLUMNS, AggregateQuery, Complete, EventsQuery, Filter, iter_conditions
 from store.model.schema import Schema
 from store.model.sources import Source
 from store.model.ticks import Tick
 from store.query.arrow_results import EventsStream, aggregate_table
+from store.query.planner import intersect
+from store.query.time_attributes import iter_bounds
 from store.runs.manifest import SplitManifest
 
 from ..api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel, Finality
@@ -178,10 +180,14 @@ class TopicStream:
         consistency: Consistency = LINEARIZABLE,
         finality: Finality = Finality.NEVER,
         after: str | None = None,
+        conditions: Sequence[Filter] = (),
     ) -> StreamSnapshot:
         await self._demand_for_snapshot(consistency, finality)
         with self._local.history.pin() as pin:
+            whole, span = span, self._narrow_span(span, conditions)
             found = await self.take_readable(pin, span, consistency, after, finality)
+            if span not in (whole, self._narrow_span(whole, conditions)):  # The topic has changed meanwhile.
+                return await self.take_snapshot(whole, consistency=consistency, finality=finality, after=after)
             meta = partial(self.make_metadata, found, span)
             find_warnings = partial(self.find_warnings, found, span)
             return StreamSnapshot(
@@ -193,6 +199,18 @@ class TopicStream:
                 found.view.deleted_ends,
                 found.view.prefix if consistency.level is ConsistencyLevel.LINEARIZABLE else None,
             )
+
+    def _narrow_span(self, span: TimeRange, conditions: Sequence[Filter]) -> TimeRange:
+        """Apply the bounds on timestamp attributes that agree with the event time in the whole topic."""
+        local, schema = self._local, self._local.topic.schema
+        if schema is None or local.live_index is None or not (local.topic.is_live and local.history.is_whole):
+            return span
+        for name, _, values, *_ in iter_bounds(schema, conditions):
+            live = (one.profile_times(name, schema.attributes[name].cells_per_ms) for one in local.live.snapshots())
+            with suppress(WouldWaitError), without_waiting():
+                if local.history.is_clock(name, schema) and all(one.agreement for one in live):
+                    span = intersect(span, values)
+        return span
 
     def report_damage(self, error: Exception) -> Exception | None:
         return self._snapshots.report_damage(self._local, error)

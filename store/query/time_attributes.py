@@ -1,13 +1,14 @@
 """Translates bounds on timestamp attributes into a range of event time, as far as the sources' events allow."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ..index.filtered_source import FilteredSource
 from ..index.time_index import IndexSnapshot
 from ..model.events import ALL_TIME, TimeRange
 from ..model.queries import Condition, Filter
+from ..model.schema import Schema
 from ..model.time_agreement import Agreement
 from ..runs.reader import RunFile
 from ..runs.schema_evolution import EvolvedRun
@@ -20,12 +21,21 @@ class NarrowedFilter(NamedTuple):
     agreement: Agreement
 
 
-def narrow_filter(plan: ScanPlan, span: TimeRange, conditions: Sequence[Filter], clock: str = "") -> NarrowedFilter:
-    """Return a filter with the same matches, and the agreement of the attribute `clock` in those. Blocks."""
-    agreement = Agreement.NONE
+class TimeBounds(NamedTuple):
+    """The comparisons of an attribute, and the milliseconds that they admit. The flags say that they split one."""
+
+    name: str
+    conditions: Sequence[Condition]
+    values: TimeRange
+    cuts_first: bool
+    cuts_last: bool
+
+
+def iter_bounds(schema: Schema | None, conditions: Sequence[Filter], clock: str = "") -> Iterator[TimeBounds]:
+    """Yield the bounds of each timestamp attribute that has some, and of `clock`."""
     tests = [one for one in conditions if isinstance(one, Condition) and one.operator in {"<", "<=", "=", ">=", ">"}]
     for name in dict.fromkeys([*(one.attribute for one in tests), clock]):
-        if plan.schema is None or (kind := plan.schema.attributes.get(name)) is None or kind.time_unit is None:
+        if schema is None or (kind := schema.attributes.get(name)) is None or kind.time_unit is None:
             continue
         per_ms, bounds = kind.cells_per_ms, list[Condition]()
         first, end = ALL_TIME.first_ms * per_ms, ALL_TIME.end_ms * per_ms
@@ -35,9 +45,17 @@ def narrow_filter(plan: ScanPlan, span: TimeRange, conditions: Sequence[Filter],
                 first = max(first, {">": after, ">=": at, "=": at}.get(one.operator, first))
                 end = min(end, {"<": at, "<=": after, "=": after}.get(one.operator, end))
                 bounds.append(one)
-        found, span = locate_times(plan, name, TimeRange(first_ms=first // per_ms, end_ms=-(-end // per_ms)), span)
-        if found is Agreement.EXACT or (found and first % per_ms == end % per_ms == 0):
-            span = intersect(span, TimeRange(first_ms=-(-first // per_ms)))
+        values = TimeRange(first_ms=first // per_ms, end_ms=-(-end // per_ms))
+        yield TimeBounds(name, bounds, values, first % per_ms > 0, end % per_ms > 0)
+
+
+def narrow_filter(plan: ScanPlan, span: TimeRange, conditions: Sequence[Filter], clock: str = "") -> NarrowedFilter:
+    """Return a filter with the same matches, and the agreement of the attribute `clock` in those. Blocks."""
+    agreement = Agreement.NONE
+    for name, bounds, values, cuts_first, cuts_last in iter_bounds(plan.schema, conditions, clock):
+        found, span = locate_times(plan, name, values, span)
+        if found is Agreement.EXACT or (found and not cuts_first and not cuts_last):
+            span = intersect(span, TimeRange(first_ms=values.first_ms + cuts_first))
             conditions = [one for one in conditions if one not in bounds]
         agreement = found if name == clock else agreement
     return NarrowedFilter(
@@ -65,7 +83,8 @@ def locate_times(plan: ScanPlan, name: str, values: TimeRange, span: TimeRange) 
             profile = stored.profile_times(name, per_ms)
         else:
             return Agreement.NONE, span
-        if not profile.agreement and profile.first_ms < values.end_ms and values.first_ms <= profile.last_ms:
+        least_ms = min(profile.first_ms, ALL_TIME.end_ms - 1)  # No half-open range includes infinity.
+        if not profile.agreement and least_ms < values.end_ms and values.first_ms <= profile.last_ms:
             agreement, first_ms, end_ms = Agreement.NONE, min(first_ms, own.first_ms), max(end_ms, own.end_ms)
         elif is_near:
             agreement = min(agreement, profile.agreement)

@@ -270,8 +270,8 @@ def test_an_embedded_query_starts_again_after_an_erasure(tmp_path, monkeypatch):
         db.insert("t", [timesplit.Record(key=key, value={"n": 1}) for key in (b"a", b"b")])
         take, taken = service.take_snapshots, []
 
-        async def take_and_erase(node, *arguments):
-            taken.append(await take(node, *arguments))
+        async def take_and_erase(node, *arguments, **options):
+            taken.append(await take(node, *arguments, **options))
             if len(taken) == 1:
                 await node.erasures.erase("t", b"a")
             return taken[-1]

@@ -72,6 +72,10 @@ class TableFilters:
             cover_ranges, [self._spans.get(one, ALL_TIME) for one in self._find_references(table)] or [ALL_TIME]
         )
 
+    def get_conjuncts(self, table: str) -> Sequence[Filter]:
+        """Return the conditions of a table that has only one reference."""
+        return self._conditions.get(found[0], ()) if len(found := self._find_references(table)) == 1 else ()
+
     def list_conditions(self, table: str, scan: ScanPlan) -> Sequence[Filter]:
         """Return conditions that serve all references to a table, and that a scan can evaluate."""
         names = {*COLUMNS, *(() if scan.schema is None else scan.schema.attributes)}

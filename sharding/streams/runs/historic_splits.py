@@ -13,6 +13,7 @@ An *evicted* split has no holder. Every node opens it with its runs in the bucke
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import groupby
 from pathlib import Path
 
 import numpy as np
@@ -365,6 +366,7 @@ class TopicHistory:
         self.unevicted: Sequence[SplitManifest] = ()
         self.splits: Sequence[HistoricSplit] = ()
         self._firsts_ms = np.empty(0, np.int64)
+        self._clocks: tuple[Schema | None, set[str]] = None, set()
         self.damaged: set[int] = set()
         self.lost: Mapping[int, LostSplit] = {}
         self.borrowed: dict[int, HistoricSplit] = {}
@@ -542,6 +544,18 @@ class TopicHistory:
         numbers: list[int] = np.flatnonzero(self._firsts_ms[first:-1] < span.end_ms).tolist()
         return [*(splits[first + number] for number in numbers), *splits[-1:]]
 
+    def is_clock(self, name: str, schema: Schema) -> bool:
+        """Return whether the manifests show that an attribute agrees with the event time in every run."""
+        if self._clocks[0] is not schema:
+            names = {*schema.attributes}
+            for run in (run for split in self.splits for run in split.manifest.runs):
+                names &= {one for one, profile in run.times.items() if profile.agreement}
+            for _, alike in groupby(self.splits, lambda one: one.manifest.column_definitions):
+                if (redefined := schema.lacking_in(next(alike).manifest.schema)) is not None:
+                    names -= {*redefined.attributes}
+            self._clocks = schema, names
+        return name in self._clocks[1]
+
     def pin(self) -> Pin:
         """Pin the local runs that are open now, and those that are opened until `Pin.narrow` is called."""
         return self._files.pin(self._topic_id)
@@ -561,7 +575,7 @@ class TopicHistory:
         # The traceback of a failed query may refer to a run for long, and an open file keeps its disk space.
         for run in (run for split in {*self.splits}.difference(splits) for run in split.opened.runs):
             run.release_descriptors()
-        self.splits = splits
+        self.splits, self._clocks = splits, (None, set())
         self._firsts_ms = np.array([one.span.first_ms for one in splits], np.int64)
         self._files.set_open(self._topic_id, {one.manifest.number: one.manifest for one in self.stored})
 

@@ -5,7 +5,7 @@ for acks=all is after the leader's disk and a majority of the replicas have comm
 propagated between nodes.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property
 from typing import TypeVar, cast
 
@@ -26,7 +26,7 @@ from sharding.api.partitions import (
 from sharding.api.streams import AggregateResult, EventsResult, StreamApi, StreamsApi, StreamSnapshot
 from sharding.api.topics import Topic
 from store.model.events import TimeRange
-from store.model.queries import AggregateQuery, EventsQuery
+from store.model.queries import AggregateQuery, EventsQuery, Filter
 
 SPAN_NAME_BY_ACKS = {-1: "commit", 0: "admit", 1: "write"}
 T = TypeVar("T")
@@ -181,10 +181,12 @@ class _TracedStream:
         consistency: Consistency = LINEARIZABLE,
         finality: Finality = Finality.NEVER,
         after: str | None = None,
+        conditions: Sequence[Filter] = (),
     ) -> StreamSnapshot:
-        return await self._trace_query(
-            "reading", self._stream.take_snapshot(span, consistency=consistency, finality=finality, after=after)
+        snapshot = self._stream.take_snapshot(
+            span, consistency=consistency, finality=finality, after=after, conditions=conditions
         )
+        return await self._trace_query("reading", snapshot)
 
     async def _trace_query(self, operation: str, query: Awaitable[T]) -> T:
         name = self._stream.topic.name

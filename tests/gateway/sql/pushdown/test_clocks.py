@@ -11,10 +11,12 @@ import pytest
 from sharding.api.topics import NewTopic
 from sharding.parts import topic_read
 from sharding.streams.runs import seal_runner
+from sharding.streams.stream import TopicStream
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.timestamps import NanosecondTime
 from store.runs import reader
+from tests.gateway.sql.fields.test_resolver import open_topics
 from tests.gateway.sql.test_service import REQUESTER, run_query, run_sql_service
 from tests.gateway.test_any_node import serve_http
 from tests.support.fake_clock import FakeClock
@@ -122,6 +124,38 @@ async def test_results_follow_the_attribute_as_it_departs_from_event_time(tmp_pa
         assert (await sql.plan(CHART, (), REQUESTER)).schema == results[CHART].schema
         if unit == "ns":
             await check_literals(sql)
+
+
+async def test_a_snapshot_omits_only_the_runs_without_a_match(tmp_path, monkeypatch):
+    async def check(condition, count, split_count):
+        for call in ("count(*)", "count(DISTINCT n + 1)"):
+            result = await sql.query(f"SELECT {call} FROM t WHERE {condition}", (), REQUESTER)
+            found = [one[0][0].as_py() async for one in result.batches]
+            assert (found, result.meta.historic_splits) == ([count], split_count)
+
+    async def add(ms, time_us):
+        await append(node, topic, [(ms, {"time": time_us, "n": ms})])
+        await node.seal(topic)
+
+    async def add_and_take(*arguments):
+        monkeypatch.undo()
+        await add(START_MS + 3 * HOUR_MS, START_MS * 1_000 + 800)
+        return await TopicStream.take_readable(*arguments)
+
+    async with time_node(tmp_path, FakeClock(START_MS + 9 * HOUR_MS)) as node, run_sql_service(node, tmp_path) as sql:
+        topic = await node.node.topic_admin.create_topic(NewTopic(name="t", partitions=1, schema=make_schema("us")))
+        for ms in range(START_MS, START_MS + 3 * HOUR_MS, HOUR_MS):
+            await add(ms, ms * 1_000 + 700)
+        await check(first := "time > '2020-01-05 00:00:00.0005' AND time < '2020-01-05 00:30:00'", 1, 1)
+        await check("time > '2020-01-06' AND time < '2020-01-05'", 0, 0)
+        monkeypatch.setattr(TopicStream, "take_readable", add_and_take)
+        await check(first, 2, 4)
+
+
+async def test_an_infinite_time_is_after_every_bound(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"time": (1 << 63) - 1}], schema=make_schema("ms"))
+        assert await topics.rows("SELECT count(*) FROM t WHERE time > '2100-01-01'") == [(1,)]
 
 
 async def check_literals(sql):
