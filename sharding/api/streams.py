@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from store.model.queries import AggregateQuery, EventsQuery, Filter
     from store.model.schema import Schema
     from store.query.planner import ScanPlan
-from store.query.prefix_cache import LogPrefix
+    from store.query.prefix_cache import LogPrefix
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -235,7 +235,8 @@ class PartSnapshots:
                 lacking = () if point.is_best_effort else history.missing
             if history.sealed.number < part.until.number or any(map(part.overlaps_split, lacking)):
                 raise NotReplicatedHereError("", message=f"This node does not have these runs of topic {name!r}.")
-        splits = [one for one in select_overlapping(history.splits, point.span) if part.overlaps_split(one.manifest)]
+        overlapping = select_overlapping(history.select_splits(point.span), point.span)
+        splits = [one for one in overlapping if part.overlaps_split(one.manifest)]
         for split in splits:
             if (number := split.manifest.number) in history.damaged and overlaps(split.span, part.span):
                 raise NotReplicatedHereError("", message=f"Split {number} of topic {name!r} is damaged on this node.")

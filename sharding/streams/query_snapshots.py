@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from operator import attrgetter, gt
+from operator import gt
 from typing import TypeVar
 from weakref import ref
 
@@ -333,6 +333,8 @@ class QuerySnapshots:
             return None
         version: list[object] = [topic, deleted_ends, topic.schema and self.topics.schemas.registered.kinds]
         version += [(chain, chain.applied_erasure_count) for _, chain in chains]
+        # The rewrite of a run from an earlier release may fill its nulls.
+        version += [one.manifest.key for one in history.splits if one.manifest.runs[0].writers is None]
         if topic.is_live and local.live_index is not None:
             version.append(ref(local.live_index))
         else:
@@ -409,11 +411,6 @@ def overlaps(left: TimeRange, right: TimeRange) -> bool:
     return max(left.first_ms, right.first_ms) < min(left.end_ms, right.end_ms)
 
 
-def _drop_earlier(splits: Sequence[HistoricSplit], first_ms: int) -> Sequence[HistoricSplit]:
-    """Omit the splits whose watermark is below a time. Late events can make any later split overlap that time."""
-    return splits[bisect_left(splits, first_ms, key=attrgetter("last_tick.watermark_ms")) :]
-
-
 def select_overlapping(splits: Sequence[HistoricSplit], span: TimeRange) -> list[HistoricSplit]:
     """Return the splits that overlap a time range. Every query does this, so it makes no call per split."""
     first_ms, end_ms = span.first_ms, span.end_ms
@@ -421,7 +418,7 @@ def select_overlapping(splits: Sequence[HistoricSplit], span: TimeRange) -> list
         return []
     return [
         split
-        for split in _drop_earlier(splits, first_ms)
+        for split in splits
         if first_ms < (own := split.span).end_ms and own.first_ms < end_ms and own.first_ms < own.end_ms
     ]
 

@@ -108,8 +108,8 @@ def _check_replicas(text: str) -> str | None:
     return None if _REPLICAS.fullmatch(text) else "is neither * nor a list of partition:broker"
 
 
-BINDINGS: Final = "schema.bindings"
 SERIES: Final = "indexes.series"
+BINDINGS: Final = "schema.bindings"
 """Keeps the syntax of data format 8 out of the setting `schema`, which earlier clients parse."""
 
 
@@ -555,7 +555,8 @@ def apply_config_changes(configs: Mapping[str, str], changes: Mapping[str, str |
         else:
             after[name] = _validate_value(name, text.strip())
     parse_topic_schema(after)
-    _check_series(after, is_stated=SERIES in changes)
+    # A client may send back all settings that it has read, with other indexes.
+    _check_series(after, is_stated=after.get(SERIES) != configs.get(SERIES))
     if is_view_enabled(after) and is_compacted(after) and not is_view_enabled(configs):
         # The setting is stored, because older releases would enable views for every topic with a schema.
         after.setdefault("view.enabled", "false")

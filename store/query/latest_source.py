@@ -107,6 +107,8 @@ class LatestSource:
         """Cache a column in the order of the ids. One that outgrows its limit keeps the records that it had."""
         if self._cache is None or self._current is None or name in self._full_names:
             return
+        if any(isinstance(one, PackSource) and one.missing_schemas for one in self._plan.sources):
+            return  # Only decoding the records reports these schemas, and requests them again.
         ids, rows = np.unique(ids, return_index=True)
         if len(ids) > len(self._current) * 5 // 4 or ids.nbytes + values.nbytes > self._cache.entry_bytes_max // 2:
             is_current = np.isin(ids, self._identify(self._current["partition"], self._current["offset"]))

@@ -421,9 +421,8 @@ class RunColumns:
         numbers = self.metadata.pages.read_all(group, name)
         column, shared = (numbers, None) if numbers is not None else self._read_coded(group, name)
         column.values.setflags(write=False)
-        size_bytes = ENTRY_BYTES + column.values.nbytes + (0 if column.is_null is None else column.is_null.nbytes)
         self._cache.remove_released()
-        self._cache.columns.put((self._id, group, name), column, size_bytes, shared)
+        self._cache.columns.put((self._id, group, name), column, measure_column(column), shared)
         return column
 
     def _read_coded(self, group: int, name: str) -> tuple[Column, SharedDictionary | None]:
@@ -463,9 +462,7 @@ class RunColumns:
             return self._dictionaries.setdefault(name, SharedDictionary())
 
     def _page(self, group: int, name: str, page: DataPage) -> Column:
-        return self.cached(
-            group, f"{name}@{page.first}", page.plain_bytes, lambda: self.metadata.pages.read(name, page)
-        )
+        return self.cached(group, f"{name}@{page.first}", measure_column, lambda: self.metadata.pages.read(name, page))
 
     def _pages_to_read(self, group: int, name: str) -> Sequence[DataPage]:
         """List a column's pages, or none if the entire column should be used instead."""
@@ -489,6 +486,11 @@ class RunColumns:
 
     def _make_source(self) -> Path | BinaryIO:
         return self._path if self._remote is None else cast("BinaryIO", SeekableFile(self._remote, self._size_bytes))
+
+
+def measure_column(column: Column) -> int:
+    """Return the size of a cached column without its dictionary."""
+    return ENTRY_BYTES + column.values.nbytes + (0 if column.is_null is None else column.is_null.nbytes)
 
 
 def _size_bytes(column: pa.ChunkedArray) -> int:

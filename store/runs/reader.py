@@ -31,7 +31,6 @@ from ..errors import DamagedIndexError, DamagedRunError
 from ..index.tick_emission import Ledger
 from ..limits.lazy import lazy_property
 from ..limits.nonblocking import before_long_work
-from ..limits.open_files import CachedFile
 from ..limits.payload_size import check_payload_size
 from ..limits.read_limit import charge_read
 from ..model import summaries as aggregates
@@ -39,7 +38,6 @@ from ..model.block_merge import get_key, is_sorted, slice_column
 from ..model.blocks import Block, Column, Int32Array, Int64Array, StringValues
 from ..model.dictionaries import find_members
 from ..model.events import Record, TimeRange
-from ..model.fields import AttributeType
 from ..model.summaries import EMPTY_ATTRIBUTE, AttributeSummary, Edge, Summary, merge_attribute
 from ..model.time_agreement import Agreement, TimeProfile, profile_times
 from ..records.tables import Headers, RecordTable, table_to_records
@@ -556,31 +554,6 @@ def open_split(
     cache = cache or DecodedCache()
     runs = zip(manifest.runs, remote or [None] * len(manifest.runs), strict=True)
     return OpenSplit(manifest, [RunFile(folder / run.name, run, cache, file) for run, file in runs])
-
-
-def describe_run(path: Path) -> RunDescription:
-    """Build a run's description, except `mistyped` and `series`, from its file. Raises DamagedRunError."""
-    import pyarrow as pa
-    import pyarrow.parquet as pq
-
-    try:
-        with pq.ParquetFile(path) as file:
-            footer = RunMetadata(path.name, file, CachedFile(path)).footer
-    except (OSError, pa.ArrowException) as error:
-        raise DamagedRunError(f"Cannot open run {path.name}: {error}") from error
-    names = [name for name, kind in footer.attributes if not AttributeType(kind).is_text]
-    summary = aggregates.merge_all((aggregates.Summary.unpack(group.summary) for group in footer.groups), names)
-    return RunDescription(
-        name=path.name,
-        kind=RunKind(footer.kind),
-        row_count=footer.row_count,
-        size_bytes=path.stat().st_size,
-        sha256=compute_sha256(path),
-        first_ms=footer.groups[0].first[0] if footer.groups else 0,
-        last_ms=footer.groups[-1].last[0] if footer.groups else -1,
-        digest=footer.digest,
-        packed_summary=summary.pack(),
-    )
 
 
 def _paginate_ledger(metadata: RunMetadata) -> tuple[PageDirectory, bytes]:

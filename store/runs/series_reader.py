@@ -2,11 +2,12 @@
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from typing import Final, NamedTuple, TypeVar, cast
 
 import numpy as np
 
+from ..closed_files import SparseFile
 from ..encoding.int_columns import unpack_columns
 from ..errors import DamagedRunError
 from ..limits.nonblocking import before_short_work
@@ -14,7 +15,7 @@ from ..model.blocks import Block, Column, Int32Array, Int64Array
 from ..model.dictionaries import STRING_BYTES, measure_strings
 from ..model.events import TimeRange
 from ..model.summaries import Summary
-from .columns import ENTRY_BYTES, POSITION_COLUMNS, TIMES, RunBlock, RunColumns
+from .columns import ENTRY_BYTES, POSITION_COLUMNS, TIMES, RunBlock, RunColumns, measure_column
 from .format import ROW_GROUP_EVENTS
 from .manifest import SeriesLocation
 from .predicate_pushdown import Conditions
@@ -41,6 +42,7 @@ LOOKUP_VALUES_MAX: Final = 1_024
 
 Loader = Callable[[Sequence[str]], Block]
 """Reads a block with these columns."""
+Fetch = Callable[[int, int], bytes] | None
 T = TypeVar("T")
 
 
@@ -59,6 +61,7 @@ class SeriesReader:
         self._location = location
         self._summary = summary
         self._columns = columns
+        self._read_exact = columns.content.read_exact if isinstance(columns.content, SparseFile) else None
 
     def list_lookups(self, conditions: Conditions) -> list[Predicate]:
         """Return the conditions that the copy may serve. This reads nothing."""
@@ -104,21 +107,29 @@ class SeriesReader:
         first_ids, last_ids = frames[:, 0].data, frames[:, 1].data
         cost_ns, series = 0, list[list[Loader]]()
         for series_id in ids:
-            series.append([])
+            extents = list[Extent]()
             own = frames[bisect_left(last_ids, series_id) : bisect_right(first_ids, series_id)]
             for _, _, first_ms, last_ms, row_count, position, length in own.tolist():
                 if first_ms < span.end_ms and span.first_ms <= last_ms:
                     cost_ns += READ_NS + row_count * (directory.plane_count + COPIED_VALUE_NS * (1 + len(names)))
-                    series[-1].append(partial(self._load_block, directory.columns, (position, length), series_id))
+                    extents.append((position, length))
+            fetch = self._join_requests(extents) if self._read_exact and extents else None
+            series.append([partial(self._load_block, directory.columns, one, fetch, series_id) for one in extents])
             if cost_ns > cost_ns_max:
                 return None
         return cost_ns, series
 
+    def _join_requests(self, extents: Sequence[Extent]) -> Fetch:
+        """Return a reader that gets these adjacent frames from the bucket with one request."""
+        first = extents[0][0]
+        fetch = cache(partial(self._fetch, first, sum(extents[-1]) - first))
+        return lambda position, length: fetch()[position - first : position - first + length]
+
     def _load_block(
-        self, layouts: Mapping[str, ColumnLayout], extent: Extent, series_id: int, names: Sequence[str]
+        self, layouts: Mapping[str, ColumnLayout], extent: Extent, fetch: Fetch, series_id: int, names: Sequence[str]
     ) -> Block:
         def decode(wanted: Sequence[str]) -> list[Column]:
-            frame = self._load(extent, SeriesFrame.unpack, _measure_frame)
+            frame = self._load(extent, SeriesFrame.unpack, _measure_frame, fetch)
             if series_id not in frame.ids:
                 return [Column(np.empty(0, layouts[name].dtype)) for name in wanted]
             piece = frame if len(frame.ids) == 1 else frame.select(frame.ids.index(series_id))
@@ -141,15 +152,18 @@ class SeriesReader:
         unpack = partial(unpack_checked, decoder=SECTIONS)
         return self._load(self._location.sections, unpack, lambda found: ENTRY_BYTES * (1 + len(found)))
 
-    def _load(self, extent: Extent, unpack: Callable[[bytes], T], measure: Callable[[T], int]) -> T:
-        return self._columns.cached(extent[0], "#series", measure, partial(self._read, extent, unpack))
+    def _load(
+        self, extent: Extent, unpack: Callable[[bytes], T], measure: Callable[[T], int], fetch: Fetch = None
+    ) -> T:
+        return self._columns.cached(extent[0], "#series", measure, partial(self._read, extent, unpack, fetch))
 
-    def _read(self, extent: Extent, unpack: Callable[[bytes], T]) -> T:
+    def _fetch(self, position: int, length: int) -> bytes:
+        return (self._read_exact or self._columns.content.read)(self._location.start + position, length)
+
+    def _read(self, extent: Extent, unpack: Callable[[bytes], T], fetch: Fetch = None) -> T:
         before_short_work(READ_NS + 2 * extent[1])
-        # `isinstance` with the protocol `SparseFile` would take as long as the read.
-        read = getattr(self._columns.content, "read_exact", self._columns.content.read)
         try:
-            return unpack(read(self._location.start + extent[0], extent[1]))
+            return unpack((fetch or self._fetch)(*extent))
         except (OSError, DamagedRunError) as error:
             raise DamagedRunError(f"Cannot read run {self._name}: {error}") from error
 
@@ -169,5 +183,4 @@ def _measure_frame(frame: SeriesFrame) -> int:
 
 
 def _measure_columns(columns: Sequence[Column]) -> int:
-    text_bytes = sum([measure_strings(one.dictionary) for one in columns if one.dictionary])
-    return text_bytes + sum([ENTRY_BYTES + one.values.nbytes + one.values.size for one in columns])
+    return sum([measure_column(one) + measure_strings(one.dictionary or ()) for one in columns])

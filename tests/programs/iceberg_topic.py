@@ -83,7 +83,7 @@ class ModelTopic:
         draw = self.random.randrange
         fields = {
             "note": self.random.choice(["", "naïve €"]),
-            "symbol": f"S{draw(3)}",
+            "symbol": f"S{draw(8)}",  # With fewer values, the runs would have no series copy.
             "qty": draw(-(1 << 63), 1 << 63),
             "lots": draw(100),
             "fee": draw(7),

@@ -3,6 +3,7 @@
 import json
 import random
 
+import pyarrow as pa
 import pytest
 
 from sharding.api.consistency import Finality
@@ -13,13 +14,15 @@ from store.limits import payload_size
 from store.model.events import ALL_TIME, Record
 from store.query import key_scan, latest_source
 from store.query.latest_records import select_latest
+from tests.sharding.streams.test_schema_lookup import TRADE, FakeRegistry, create_trades, lookup
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
+from tests.support.registry_fixtures import avro
 from tests.support.time_node import time_node
 from tests.support.transactions import TransactionalProducer
 
 from .test_latest_tables import list_warnings, produce, read
-from .test_service import START_MS, run_sql_service
+from .test_service import REQUESTER, START_MS, run_sql_service
 
 KINDS = "stream", "plain", "compacted"
 
@@ -149,3 +152,44 @@ async def test_large_records_are_fetched_in_pieces_and_cached_in_part(tmp_path, 
             work["fetched"] = 0
             assert await read(sql, "SELECT 0, _key, n FROM t.__latest ORDER BY n") == rows
             assert (work["scanned"], work["fetched"] > 0) == (20, True)
+
+
+async def produce_avro(node, **configs):
+    topic, record = (
+        (await create_trades(node, **configs)).topic,
+        Record(0, START_MS, b"k", avro(TRADE, {"quantity": 3}, 7)),
+    )
+    await append_with_retry(lambda: node.node.partitions.get(topic, 0), [record], node.clock.now_ms)
+    return topic
+
+
+@pytest.mark.virtual_time
+async def test_each_statement_reports_a_missing_schema(tmp_path):
+    (registry := FakeRegistry()).is_down = True
+    schemas = lookup(tmp_path, registry)
+    async with (
+        time_node(tmp_path, FakeClock(START_MS), schemas=schemas) as node,
+        run_sql_service(node, tmp_path) as sql,
+    ):
+        await produce_avro(node, **{"cleanup.policy": "compact"})
+        for _ in range(3):
+            found = await sql.query("SELECT sum(quantity) FROM trades.__latest", (), REQUESTER)
+            assert [batch[0].to_pylist() async for batch in found.batches] == [[None]]
+            assert [*found.meta.freshness.missing_schemas] == [7]
+
+
+@pytest.mark.virtual_time
+async def test_the_rewrite_of_an_old_run_replaces_its_cached_nulls(tmp_path, monkeypatch):
+    schemas, text = lookup(tmp_path, FakeRegistry()), "SELECT quantity FROM trades.__latest"
+    async with (
+        time_node(tmp_path, FakeClock(START_MS), schemas=schemas) as node,
+        run_sql_service(node, tmp_path) as sql,
+    ):
+        topic = await produce_avro(node)
+        with monkeypatch.context() as patch:
+            patch.setattr("store.runs.writer.limit_writers", lambda _: None)
+            patch.setattr("store.runs.writer.column_to_arrow", lambda *_: pa.nulls(1, pa.int64()))
+            await node.seal(topic)
+            assert await read(sql, text) == [(None,)]
+        await node.merge_runs()
+        assert await read(sql, text) == await read(sql, "SELECT quantity FROM trades") == [(3,)]

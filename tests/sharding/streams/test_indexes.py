@@ -80,6 +80,8 @@ async def test_removing_an_attribute_removes_its_index(tmp_path: Path) -> None:
         for wrong in ('["x"]', "n"):
             with pytest.raises(InvalidConfigError, match=SERIES):
                 await alter_topic(node.node, "t", TopicChanges(configs={SERIES: wrong}))
+        topic = await alter_topic(node.node, "t", TopicChanges(configs={**topic.configs, "indexes": '["_key"]'}))
+        assert (topic.schema.indexes, topic.schema.series) == (("_key",), ())
         topic = await alter_topic(node.node, "t", TopicChanges(indexes=[]))
         assert not {"indexes", SERIES} & {*topic.configs}
         with pytest.raises(InvalidRequestError, match="'indexes' cannot be combined with schema"):

@@ -26,10 +26,10 @@ from store.model.queries import Condition
 from store.model.summaries import Summary, summarize_block
 from store.runs import format as run_format
 from store.runs import writer as run_writer
-from store.runs.columns import KEPT_FOOTER_COUNT, DecodedCache
+from store.runs.columns import KEPT_FOOTER_COUNT, DecodedCache, RunColumns
 from store.runs.manifest import RunKind
 from store.runs.predicate_pushdown import Conditions
-from store.runs.reader import RunFile, describe_run
+from store.runs.reader import RunFile
 from store.runs.writer import to_intervals, write_run
 from tests.store.history import (
     SCHEMA,
@@ -255,11 +255,12 @@ def test_timestamps_are_instants_in_utc_and_keep_every_int64(tmp_path):
     assert block.timestamps.tolist() == extremes
 
 
-def test_a_description_can_be_made_from_the_file_alone(run):
-    assert describe_run(run.path) == msgspec.structs.replace(
-        run.description, mistyped=None, writers=None, counts_all_faults=False, times={}
-    )
-    RunFile(run.path, describe_run(run.path)).check()
+def test_a_cached_page_counts_with_its_decoded_size(run):
+    columns = RunColumns(run.path, run.description.size_bytes, cache := DecodedCache())
+    columns._pages_to_read(0, "_ts")
+    before_bytes = cache.size_bytes
+    pages = [*columns.read_range(0, "_ts", 0, run.count)]
+    assert cache.size_bytes - before_bytes >= sum(page.values.nbytes for _, page in pages) > 0
 
 
 def test_an_empty_run_is_valid(tmp_path):
@@ -317,7 +318,7 @@ def test_a_file_of_the_wrong_size_or_format_does_not_open(run, tmp_path):
         list(RunFile(path, run.description).blocks(ALL_TIME, []))
     pq.write_table(pa.table({"a": [1]}), path)
     with pytest.raises(DamagedRunError, match="is not a run"):
-        describe_run(path)
+        RunFile(path, msgspec.structs.replace(run.description, size_bytes=path.stat().st_size)).intervals()
     with pytest.raises(DamagedRunError):
         RunFile(tmp_path / "absent.parquet", run.description).check()
 

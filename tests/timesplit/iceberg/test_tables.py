@@ -14,6 +14,7 @@ from store.model.schema import Schema
 from store.runs.manifest import RunKind
 from store.runs.writer import write_run
 from tests.store.history import SCHEMA
+from tests.support.disk_bytes import iter_series_frames
 from tests.support.iceberg_rest import RestCatalogServer, rest_catalog
 from tests.support.iceberg_runs import EVENTS, NAME, Runs
 from timesplit.iceberg import snapshots
@@ -88,6 +89,15 @@ def test_iceberg_matches_duckdb_and_time_filters_prune_files(catalog: Catalog, r
     assert sums(table.scan(row_filter="kafka_partition = 1").to_arrow()) == sums_of_files(
         runs.current, "_partition = 1"
     )
+
+
+def test_readers_do_not_see_a_series_copy(catalog: Catalog, tmp_path: Path) -> None:
+    runs, plain = Runs(tmp_path), Runs(tmp_path).add()
+    assert any(iter_series_frames(runs.add(SCHEMA.indexed_by(["symbol"]).with_series(["symbol"]))))
+    runs.export(catalog)
+    found = catalog.load_table(NAME).scan(row_filter=(where := "symbol = 'S1'")).to_arrow()
+    assert len(found) > 0
+    assert sums(found) == sums_of_files(runs.current, where) == sums_of_files([plain], where)
 
 
 def test_a_repeated_export_adds_only_new_runs(catalog: Catalog, runs: Runs) -> None:
