@@ -43,6 +43,7 @@ ALL_COLUMNS_SYNTAX: Final = frozenset(("STAR", "POSITIONAL_REFERENCE", "NATURAL"
 PARTS_MAX: Final = 3
 """The maximum number of parts in a table name: catalog, schema and table."""
 _VIEW_STATEMENT: Final = re.compile(r"\b(create|replace|drop|alter|refresh)\s+materialized\s+view\b", re.IGNORECASE)
+_INDEX_STATEMENT: Final = re.compile(r"\b(create|unique|drop)\s+index\b", re.IGNORECASE)
 _QUOTING_HINT: Final = "put a name in double quotes if it contains a dash or is a SQL keyword"
 _HINTS: Final = (
     (
@@ -189,6 +190,8 @@ def _validate_tree(tree: Json, text: str) -> Json:
                 "SQL is read-only, apart from materialized views. Use SELECT, WITH, SHOW TABLES, DESCRIBE, SUMMARIZE"
                 " or EXPLAIN."
             )
+            if _INDEX_STATEMENT.search(text):
+                message += " To set a topic's indexes, run `timesplit topics alter TOPIC --indexes NAME,NAME`."
         elif message.startswith("syntax error"):
             message += f"; {next((hint for pattern, hint in _HINTS if pattern.search(text)), _QUOTING_HINT)}"
         raise InvalidQueryError(message)

@@ -102,8 +102,13 @@ class Schema:
         All arguments name JSON keys, except that `_key` in `indexes` means the record key.
         """
         if not 1 <= len(attributes) <= ATTRIBUTE_COUNT_MAX:
+            advice = (
+                " Aggregates and indexes, even on _key, need a schema. To declare the fields of an existing topic, run"
+                " `timesplit topics propose TOPIC --apply`."
+            )
             raise InvalidSchemaError(
                 f"A schema must have 1 to {ATTRIBUTE_COUNT_MAX} attributes, but this one has {len(attributes)}."
+                + ("" if attributes else advice)
             )
         declarations = {key: Declaration.parse(key, text) for key, text in attributes.items()}
         columns = _assign_columns(declarations)
@@ -376,7 +381,10 @@ def alter_schema(
 
 
 def list_dropped_parts(before: Schema | None, after: Schema | None) -> list[str]:
-    """Return a warning for each attribute whose new declaration lacks its unit, `lenient` or `logical`."""
+    """Return a warning for each attribute whose new declaration lacks its unit, `lenient` or `logical`.
+
+    Indexes that the change removes as a side effect get one too.
+    """
     warnings: list[str] = []
     declared = {} if after is None else after.declared()
     for key, text in ({} if before is None else before.declared()).items():
@@ -391,6 +399,24 @@ def list_dropped_parts(before: Schema | None, after: Schema | None) -> list[str]
                 f"The new type of attribute {key!r} drops {dropped}, so stored values may now be read differently. To"
                 f" undo this, declare it as {text!r} again."
             )
+    return warnings if before is None or after is None else warnings + _list_dropped_indexes(before, after)
+
+
+def _list_dropped_indexes(before: Schema, after: Schema) -> list[str]:
+    old, new = [*map(before.key_of, before.indexes)], [*map(after.key_of, after.indexes)]
+    kinds = after.members
+    warnings = [
+        f"The index on {key!r} was removed, because a {kinds[key].value} attribute cannot be indexed. If you change"
+        " the type back, add the index again."
+        for key in old
+        if key in kinds and not _can_index(key, kinds)
+    ]
+    replaced = [key for key in old if key not in new and _can_index(key, kinds)]
+    if replaced and not set(new) <= set(old):
+        warnings.append(
+            f"The new list of indexes replaces the old one, so there is no longer an index on {', '.join(replaced)}."
+            f" To have all of them, set the indexes to {','.join([*replaced, *new])}"
+        )
     return warnings
 
 

@@ -32,7 +32,7 @@ from .time_options import format_timestamp, parse_time_ms
 from .topic_copy import run_copy
 
 COMPUTED = re.compile(r"(.+?)(=)\s*(double\s*=.*)")
-INDEXES_HELP = "Attributes to index for lookups by value, comma-separated. Use _key for the record key."
+INDEXES_HELP = "All attributes to index for lookups by value, comma-separated. Use _key for the record key."
 
 
 @click.group(name="topics", cls=DefaultListGroup)

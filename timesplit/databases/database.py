@@ -210,7 +210,8 @@ class Database:
             aggregates=None if aggregates is None else list(_to_names(aggregates)),
             indexes=None if indexes is None else list(_to_names(indexes)),
         )
-        before = self._node.topic(_check_topic_name(name)).schema if changes.schema else None
+        is_schema_changed = changes.schema or changes.indexes
+        before = self._node.topic(_check_topic_name(name)).schema if is_schema_changed else None
         changed = self._node.alter_topic(_check_topic_name(name), changes)
         pending = changed.retention.pending_deletion if settings and changed.retention else None
         issue_insert_warnings([*list_dropped_parts(before, changed.schema), *([pending.message] if pending else [])])

@@ -211,6 +211,23 @@ def test_attributes_are_computed_and_indexed(run: Run) -> None:
     run("topics", "delete", "later")
 
 
+def test_mistakes_with_indexes_name_a_remedy_that_works(run: Run) -> None:
+    run("topics", "create", "sensors")
+    run("insert", "sensors", '{"device": "a", "site": "b"}')
+    alter = ("topics", "alter", "sensors")
+    assert "--indexes" in run("query", "CREATE INDEX by_device ON sensors (device)").err
+    assert "topics propose" in run(*alter, "--indexes", "_key").err
+    run("topics", "propose", "sensors", "--apply")
+    assert not run(*alter, "--indexes", "_key,device").err
+    assert not run(*alter, "--rename", "device=sensor").err
+    names = run(*alter, "--indexes", "site").err.split()[-1]
+    assert names == "_key,device,site"
+    assert not run(*alter, "--indexes", names).err
+    assert "index on 'site'" in run(*alter, "--attribute", "site=json").err
+    assert not run(*alter, "--indexes", "_key").err
+    run("topics", "delete", "sensors")
+
+
 class ChunkedInput(io.RawIOBase):
     """A standard input that returns one of the given chunks per read."""
 
