@@ -473,7 +473,7 @@ class RunMerger:
 
     async def _wait_for_space(self, job: RunMergeJob) -> None:
         """Wait until the disk has room for a job, and earlier outputs are evicted. Raises: SealingError."""
-        topic_id, needed_bytes = job.inputs[0].topic_id, int(SPACE_FACTOR * sum(one.size_bytes for one in job.inputs))
+        topic_id, needed_bytes = job.inputs[0].topic_id, estimate_space_bytes(job.inputs, job.series)
         deadline_s = anyio.current_time() + SPACE_WAIT_S
         # Evictions would be in vain for a job that needs most of the disk.
         may_fit = not 0 < self._node.disk.total_bytes < 2 * needed_bytes
@@ -548,6 +548,16 @@ class RunMerger:
         if self._node.rpc.is_standalone:
             return True
         return {*self._topics.list_home_nodes(topic)} <= {self._node.node_id, *self._node.rpc.list_peers()}
+
+
+def estimate_space_bytes(inputs: Sequence[SplitManifest], series: Collection[str]) -> int:
+    """Estimate the disk space for a rewrite of evicted splits that gives them series copies for these indexes."""
+    size_bytes = int(SPACE_FACTOR * sum(one.size_bytes for one in inputs))
+    for run in (run for one in inputs for run in one.runs):
+        # All copies pass through a temporary file. A new one takes up to half of its run, both there and in the output.
+        kept, kept_bytes = (run.series.requested, sum(run.series.sections)) if run.series else ((), 0)
+        size_bytes += kept_bytes + len({*series}.difference(kept)) * (run.size_bytes - kept_bytes)
+    return size_bytes
 
 
 def _find_newest_outdated(

@@ -8,6 +8,7 @@ import pyarrow.parquet as pq
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from sharding.api.topics import Topic
 from sharding.cluster.view_names import view_name
@@ -23,7 +24,7 @@ from store.model.queries import AggregateQuery, EventsQuery
 from store.model.ticks import no_tick
 from store.runs.format import LEDGER_KEY
 from store.runs.ledger_pages import LEDGER_PAGES_FROM, compute_ticks_max
-from store.runs.manifest import RunDescription, RunKind, SplitManifest, TickValue, TotalsValue
+from store.runs.manifest import RunDescription, RunKind, SeriesLocation, SplitManifest, TickValue, TotalsValue
 from store.runs.timestamp_units import MICROSECONDS_FROM, microsecond_columns
 from tests.sharding.streams.test_streams import (
     CONFIGS,
@@ -143,6 +144,13 @@ def test_large_splits_are_merged_only_in_a_topic_with_many_splits() -> None:
     assert choose(large) == choose([*[1] * 7, 20 << 20, 1]) == []
     assert choose([*large, 1]) == [*range(8)]
     assert choose([*large, *[1] * 9]) == [*range(FEW_SPLITS_MAX, FEW_SPLITS_MAX + 8)]
+
+
+def test_the_space_for_a_rewrite_includes_series_copies_and_their_temporary_file() -> None:
+    plain, indexes = manifest_of(0, size_bytes=1_000), ([], ["a"], ["a", "b"])
+    assert [run_merges.estimate_space_bytes([plain], one) for one in indexes] == [2_500, 3_500, 4_500]
+    copied = replace(plain, runs=[replace(plain.runs[0], series=SeriesLocation(["a"], ["a"], 700, (190, 10)))])
+    assert [run_merges.estimate_space_bytes([copied], one) for one in indexes[1:]] == [2_700, 3_500]
 
 
 def test_splits_with_different_schemas_are_not_merged() -> None:
