@@ -4,7 +4,7 @@ This needs no round trip to the SQL worker. The functions return None for any ex
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Final
@@ -27,7 +27,11 @@ INTERVAL_US_MAX: Final = 1 << 53
 TIMESTAMP_PATTERN: Final = re.compile(
     r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?(?:Z| ?[+-]\d\d(?::?\d\d)?)?)?", re.ASCII
 )
-SPACED_OFFSET: Final = re.compile("^( *[0-9]+-[0-9]+-[0-9]+[ T][0-9:.]+) +([+-][0-9][0-9:]* *)$")
+OFFSET_REPAIRS: Final = {
+    "^( *[0-9]+-[0-9]+-[0-9]+[ T][0-9:.]+) +([+-][0-9][0-9:]* *)$": "",
+    "^( *[0-9]+-[0-9]+-[0-9]+[ T][0-9:.]+[+-])([0-9](?:[0-5][0-9]|(?::[0-5][0-9])*) *)$": "0",
+}
+"""Patterns for a UTC offset after a space, and for one with a one-digit hour, with the text that joins their groups."""
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 _LOCAL: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?Z?)?)?", re.ASCII)
 _INTERVAL: Final = re.compile(r"(\d{1,9}) ?([a-z]{3,}?)s?", re.ASCII)
@@ -163,20 +167,23 @@ def read_text(expression: Json, inputs: StatementInputs) -> str | None:
         return value if isinstance(value, str) else None
     if expression.get("function_name") == "regexp_replace":  # `spaced_offsets.py` puts this around a parameter.
         texts = [read_text(one, inputs) for one in get_arguments(expression)]
-        return texts[0] and remove_offset_space(texts[0]) if texts[1:] == [SPACED_OFFSET.pattern, r"\1\2"] else None
+        patterns = [one for one, filler in OFFSET_REPAIRS.items() if texts[1:] == [one, rf"\1{filler}\2"]]
+        return texts[0] and repair_offset(texts[0], patterns) if patterns else None
     kind, text = inputs.read_literal(expression)
     return text if kind == "STRING" else None
 
 
-def remove_offset_space(text: str) -> str:
-    return "".join(found.groups()) if (found := SPACED_OFFSET.match(text)) else text
+def repair_offset(text: str, patterns: Iterable[str] = OFFSET_REPAIRS) -> str:
+    for pattern in patterns:
+        text = re.sub(pattern, rf"\g<1>{OFFSET_REPAIRS[pattern]}\2", text)
+    return text
 
 
 def _parse_text_us(text: str | None, pattern: re.Pattern[str]) -> int | None:
     if text is None or pattern.fullmatch(text) is None:
         return None
     try:
-        timestamp = datetime.fromisoformat(remove_offset_space(text))
+        timestamp = datetime.fromisoformat(repair_offset(text))
     except ValueError:
         return None
     return _to_epoch_us(timestamp)

@@ -1,11 +1,11 @@
-"""Accepts a space before a UTC offset, as in '2026-01-05 10:30:02 +0100', which DuckDB takes for the name of a zone.
+"""Accepts PostgreSQL's UTC offsets that DuckDB rejects: after a space, or with a one-digit hour as in `-8` and `-800`.
 
 Only text that becomes a zoned time is changed, so a comparison of two texts keeps its meaning.
 """
 
 from functools import partial
 
-from .constant_times import SPACED_OFFSET, get_arguments, read_text, remove_offset_space
+from .constant_times import OFFSET_REPAIRS, get_arguments, read_text, repair_offset
 from .draft import Draft
 from .expressions import get_function, is_constant, make_call, make_cast, make_string, replace_node, wrap
 from .nanosecond_times import ZONED, list_operands
@@ -14,31 +14,35 @@ from .time_macros import TO_BOUND, TO_NANOSECONDS
 
 
 def accept_spaced_offsets(draft: Draft) -> bool:
-    def is_spaced(operand: Json) -> bool:
-        return SPACED_OFFSET.match(read_text(operand, draft.inputs) or "") is not None
+    def needs_repair(operand: Json) -> bool:
+        return (text := read_text(operand, draft.inputs)) is not None and repair_offset(text) != text
 
     def is_time(operand: Json, *, is_plain: bool) -> bool:
         columns = draft.binding.list_origins(operand) if is_plain else draft.binding.list_inputs(operand)
         return bool(columns) and all(one.stored and one.stored.kind and one.stored.kind.time_unit for one in columns)
 
     explicit = [one for use in draft.binding.expressions for one in _list_converted(use)]
-    uses = [own for own in map(list_operands, draft.binding.expressions) if any(map(is_spaced, own))]
+    uses = [own for own in map(list_operands, draft.binding.expressions) if any(map(needs_repair, own))]
     known = {id(one): ZONED for own in uses for one in own if is_time(one, is_plain=True)}
     unknown = [one for one in explicit if not is_constant(one) and not is_time(one, is_plain=False)]
     types = known | draft.find_types([*unknown, *(one for own in uses for one in own if id(one) not in known)])
-    implicit = [one for own in uses if ZONED in map(types.get, map(id, own)) for one in own if is_spaced(one)]
-    texts = [one for one in explicit if is_spaced(one) or types.get(id(one)) == "VARCHAR"]
+    implicit = [one for own in uses if ZONED in map(types.get, map(id, own)) for one in own if needs_repair(one)]
+    texts = [one for one in explicit if needs_repair(one) or types.get(id(one)) == "VARCHAR"]
     for one in [*texts, *implicit]:
         if one["class"] == "CONSTANT":
-            replace_node(one, make_string(remove_offset_space(read_text(one, draft.inputs) or "")))
+            replace_node(one, make_string(repair_offset(read_text(one, draft.inputs) or "")))
         else:
-            wrap(
-                one, lambda text: make_call("regexp_replace", text, *map(make_string, (SPACED_OFFSET.pattern, r"\1\2")))
-            )
+            wrap(one, _make_repair)
     for one in implicit:
         if one["class"] != "CONSTANT":
             wrap(one, partial(make_cast, type_name="TIMESTAMPTZ"))
     return bool(texts or implicit)
+
+
+def _make_repair(text: Json) -> Json:
+    for pattern, filler in OFFSET_REPAIRS.items():
+        text = make_call("regexp_replace", text, make_string(pattern), make_string(rf"\1{filler}\2"))
+    return text
 
 
 def _list_converted(use: Json) -> list[Json]:

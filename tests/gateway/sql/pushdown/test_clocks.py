@@ -158,6 +158,18 @@ async def test_an_infinite_time_is_after_every_bound(tmp_path):
         assert await topics.rows("SELECT count(*) FROM t WHERE time > '2100-01-01'") == [(1,)]
 
 
+async def test_an_offset_may_have_a_one_digit_hour(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        times = ["10:00:00+10", "01:00+1", "05:30:00.0 +530", "08:00:00 +8:00", "01:02:03+1:02:03", "00:53:00+053"]
+        texts = [*(f"2020-01-05 {one}" for one in times), "2020-01-04 16:00:00-800"]
+        await topics.produce("t", [{"time": START_MS, "host": one} for one in texts], schema=make_schema("ms"))
+        for operand in ["host::TIMESTAMPTZ", *map(repr, texts)]:
+            assert await topics.rows(f"SELECT count(*) FROM t WHERE time = {operand}") == [(len(texts),)], operand
+        assert await topics.rows("SELECT count(*) FROM t WHERE time = '2020-01-05 01:00+2'") == [(0,)]
+        assert await topics.rows(f"SELECT count(*) FROM t WHERE host = '{texts[1]}'") == [(1,)]
+        assert await topics.rows("SELECT TRY_CAST('2020-01-05 01:00:00+160' AS TIMESTAMPTZ)") == [(None,)]
+
+
 async def check_literals(sql):
     last = NanosecondTime.of(datetime(2020, 1, 5, 2, 4, 59, 999_999, UTC), 999)
     spaced, precise = "2020-01-05 01:05:00 +0100", "2020-01-05 03:04:59.999999999 +01:00"
@@ -166,7 +178,9 @@ async def check_literals(sql):
         ("time = TIMESTAMP_NS '2020-01-05 02:04:59.999999999'",),
         ("time = ?", precise),
         ("time = ?", last),
+        ("time = ?", precise.replace(" +01", "+1")),
         ("_ts = ?", spaced),
+        ("_ts = ?", spaced.replace("+0100", "+1")),
         ("_ts = ?::TIMESTAMPTZ", spaced),
         (f"_ts IN ('{spaced}', NULL) AND length('{spaced}') = 25 AND '{spaced}' = concat('{spaced}')",),
         (f"date_trunc('minute', _ts) BETWEEN '{spaced}' AND TIMESTAMPTZ '{spaced}'",),
