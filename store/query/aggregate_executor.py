@@ -43,8 +43,9 @@ from ..model.schema import SUMMABLE, AttributeType, Schema
 from ..model.sources import Source
 from ..model.summaries import Summary, merge
 from ..runs.predicate_pushdown import KEY, Conditions, column_type, validate_group_by
-from ..runs.predicates import is_string_lookup
+from ..runs.predicates import is_string_lookup, iter_predicates
 from .block_access import scan_unordered
+from .coarse_times import CoarseTimes
 from .planner import ScanPlan, count_in, data_span, intersect
 from .prefetch import iter_prefetched
 from .range_totals import try_compute_totals
@@ -303,11 +304,14 @@ class SourceReader:
 
     def _fold_scan(self, sources: Sequence[Source], span: TimeRange) -> None:
         """Fold sources by scanning their columns. Short lists of blocks are combined, even from different sources."""
-        names = self._stored_names
+        names, windows = self._stored_names, self.table.grouping.windows
+        used = {*self.table.attributes, *self.query.by, *(one.name for one in iter_predicates(self._conditions.terms))}
+        needs_times = self.table.has_edges or "_ts" in used
+        coarse = CoarseTimes(span, windows) if isinstance(windows, FixedWindows | None) and not needs_times else None
         pending: list[Block] = []
         event_count, is_resident = 0, True
         for source in iter_prefetched(sources, self._conditions):
-            for blocks in scan_unordered(self.scan_plan, source, span, names, self._conditions):
+            for blocks in scan_unordered(self.scan_plan, source, span, names, self._conditions, coarse=coarse):
                 pending += blocks
                 event_count += sum(map(len, [block.timestamps for block in blocks]))
                 is_resident &= isinstance(source, IndexSnapshot)

@@ -28,6 +28,7 @@ from ..runs.reader import RunFile
 from ..runs.schema_evolution import StoredRun
 from ..runs.series_reader import Loader
 from .block_pruning import may_match_strings, prune_leaves
+from .coarse_times import CoarseTimes
 from .planner import ScanPlan, add_virtual_columns, is_virtual, required_columns, time_slices
 from .prefetch import RunPrefetcher
 from .series_access import plan_sections
@@ -62,11 +63,18 @@ class BlockProvider(FilteredSource):
 
 
 def scan_unordered(
-    plan: ScanPlan, source: Source, span: TimeRange, names: Sequence[str], conditions: Conditions
+    plan: ScanPlan,
+    source: Source,
+    span: TimeRange,
+    names: Sequence[str],
+    conditions: Conditions,
+    *,
+    coarse: CoarseTimes | None = None,
 ) -> Iterator[list[Block]]:
     """Yield bounded lists of blocks that together hold every event of the source in `span` that may match.
 
     The blocks have the columns in `names`, which may include `_key` and `_row`, and those that the conditions use.
+    With `coarse`, their timestamps may be its stand-ins.
     """
     if span.is_empty or conditions.excludes(source):
         return
@@ -82,7 +90,7 @@ def scan_unordered(
     elif isinstance(stored, IndexSnapshot):
         lists = _list_live_blocks(stored, hider, span, names, conditions, events_max)
     elif isinstance(stored, StoredRun):
-        lists = _collect(_read_run(plan, stored, hider, span, names, conditions), events_max)
+        lists = _collect(_read_run(plan, stored, hider, span, names, conditions, coarse=coarse), events_max)
     else:
         before_long_work()
         lists = _collect(plan.read_blocks(source, span, names, conditions), events_max)
@@ -284,13 +292,15 @@ def _prune(plan: ScanPlan, run: StoredRun, groups: Sequence[int], conditions: Co
     return kept
 
 
-def _read_run(
+def _read_run(  # noqa: PLR0913 - the arguments of `scan_unordered`
     plan: ScanPlan,
     run: StoredRun,
     hider: FilteredSource | None,
     span: TimeRange,
     names: Sequence[str],
     conditions: Conditions,
+    *,
+    coarse: CoarseTimes | None,
 ) -> Iterator[Block]:
     required = conditions if conditions.equalities else None
     for section in plan_sections(run, span, names, conditions):
@@ -301,7 +311,10 @@ def _read_run(
         groups, touched = _select_row_groups(run, hider, section.groups)
         for group in _prune(plan, run, groups, conditions):
             plan.counts.row_groups += 1
-            block = run.read_row_group(group, names, required)
+            if coarse is not None and group not in touched and isinstance(run, RunFile):
+                block = run.read_row_group(group, names, required, coarse.find(*run.group_extent(group)))
+            else:
+                block = run.read_row_group(group, names, required)
             yield block if hider is None or group not in touched else _keep_rows(block, names, hider.is_visible(block))
 
 

@@ -302,11 +302,18 @@ class RunFile:
             else:
                 yield self.read_row_group(group, attributes, conditions)
 
-    def read_row_group(self, group: int, attributes: Sequence[str], conditions: Conditions | None = None) -> Block:
-        """Read an entire row group as a block. It may be empty if no event meets the conditions."""
-        if conditions is not None and self._lacks_string(group, attributes, conditions):
+    def read_row_group(
+        self,
+        group: int,
+        attributes: Sequence[str],
+        conditions: Conditions | None = None,
+        times: Int64Array | None = None,
+    ) -> Block:
+        """Read a row group, with `times` instead of its own. It may be empty if no event meets the conditions."""
+        needed = (TIMES, *attributes) if times is None else attributes
+        if conditions is not None and self._lacks_string(group, needed, conditions):
             return NO_EVENTS
-        times, columns = self._read_columns(group, attributes)
+        times, columns = self._read_columns(group, attributes, times)
         return RunBlock(times, columns, partial(self._columns.positions, group), slice(0, len(times)))
 
     def list_values(self, name: str) -> StringValues | None:
@@ -323,7 +330,7 @@ class RunFile:
 
     def _lacks_string(self, group: int, attributes: Sequence[str], conditions: Conditions) -> bool:
         """Return True if a row group lacks a required string, which saves decoding its other columns."""
-        if self._columns.are_cached(group, (TIMES, *attributes)):
+        if self._columns.are_cached(group, attributes):
             return False
         required = [(name, value) for name, value in conditions.equalities if isinstance(value, str)]
         columns = self._columns.decode(group, [name for name, _ in required])
@@ -512,10 +519,13 @@ class RunFile:
         starts = self._metadata.starts
         return int((self.count if end == len(starts) else starts[end]) - starts[first]) if first < end else 0
 
-    def _read_columns(self, group: int, attributes: Sequence[str]) -> tuple[Int64Array, dict[str, Column]]:
+    def _read_columns(
+        self, group: int, attributes: Sequence[str], given: Int64Array | None = None
+    ) -> tuple[Int64Array, dict[str, Column]]:
         # The row number is not stored in the file.
         stored = [name for name in attributes if name != ROW_NUMBER]
-        times, *found = self._columns.decode(group, [TIMES, *stored])
+        found = self._columns.decode(group, [TIMES, *stored] if given is None else stored)
+        times = found.pop(0) if given is None else Column(given)
         columns = dict(zip(stored, found, strict=True))
         if len(stored) < len(attributes):
             start = int(self._metadata.starts[group])

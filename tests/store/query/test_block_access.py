@@ -3,6 +3,7 @@
 import gc
 import random
 import sys
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -17,9 +18,10 @@ from store.model.blocks import Column
 from store.model.byte_spans import make_spans
 from store.model.dictionaries import measure_strings
 from store.model.events import ALL_TIME, TimeRange
-from store.model.queries import AnyOf, Complete, Condition
+from store.model.queries import AggregateQuery, AnyOf, Complete, Condition, Function, Measure
 from store.model.schema import Schema
 from store.query import block_access
+from store.query.aggregate_executor import aggregate
 from store.query.block_access import list_values, scan_by_time, scan_unordered
 from store.query.planner import ScanPlan
 from store.records.erasures import SALT_BYTES, Erasure
@@ -215,6 +217,26 @@ def test_a_scan_runs_without_waiting_once_its_columns_are_cached(run):
         with pytest.raises(WouldWaitError):
             read_blocks(fresh, ["qty"])
     assert cache.columns.miss_count == miss_count
+
+
+@pytest.mark.parametrize("every_ms", [None, 7, 60, 170])
+def test_an_aggregate_decodes_times_only_where_they_matter(run, every_ms):
+    rng = random.Random(1)
+    for origin_ms in range(0, 100, 10):
+        span = TimeRange(first_ms=START_MS + rng.randrange(110), end_ms=START_MS + rng.randrange(340, 450))
+        cache, inside = DecodedCache(), [one for one in TRADES if span.first_ms <= one.timestamp_ms < span.end_ms]
+        windows = {"every_ms": every_ms, "origin_ms": origin_ms} if every_ms else {}
+        query = AggregateQuery(span=span, by=["_partition"], **windows)
+        groups = {}
+        for one in inside:
+            window = (one.timestamp_ms - origin_ms) // every_ms if every_ms else 0
+            groups.setdefault((window, one.partition), []).append(one.timestamp_ms)
+        plan, expected = make_plan(reopen(run, cache)), [times for _, times in sorted(groups.items())]
+        assert aggregate(plan, query).columns[-1].column.values.tolist() == [*map(len, expected)]
+        miss_count = cache.columns.miss_count
+        newest = aggregate(plan, replace(query, measures=[Measure(Function.MAX, "_ts")]))
+        assert newest.columns[-1].column.values.tolist() == [*map(max, expected)]
+        assert cache.columns.miss_count > miss_count or every_ms < 100
 
 
 def test_a_dictionary_that_grows_until_it_is_given_up_is_counted(run, monkeypatch):

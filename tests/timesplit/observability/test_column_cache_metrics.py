@@ -32,11 +32,11 @@ async def test_a_repeated_query_hits_the_cache_until_its_run_is_dropped(tmp_path
 
         first = await query()
         hits, misses = read("hits"), read("misses")
-        assert misses >= 3
+        assert misses >= 2
         assert 0 < read("bytes") < read("max_bytes")
         assert await query() == first
         assert read("misses") == misses
-        assert read("hits") >= hits + 3
+        assert read("hits") >= hits + 2
 
         # The footer of the other run stays.
         cached_bytes = served.services.caches.size_bytes - read("bytes")
