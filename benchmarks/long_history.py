@@ -3,6 +3,8 @@
 Two nodes get trades with an index on the symbol, and seal one run for each hour. One has a tenth of the other's hours.
 After a restart and a scan of everything, both aggregate a random symbol over a random hour in turns. The cost is the
 median CPU time. The exit status is 3 if the long history costs over 1.5 times as much, or exceeds the memory.
+
+The nodes merge small runs in the background, so the table shows how many were left at the end.
 """
 
 import argparse
@@ -36,8 +38,7 @@ def load(trades: Workload, node: NodeProcess) -> None:
         producer.flush()
         node.post_json("/api/v1/topics/trades/splits/seal", {})
 
-    # A merged split spans at most a tenth of the retention, which counts from the arrival. So nothing is merged.
-    configs = {"retention.ms": str(5 * HOUR_MS), "tick.ms": "10"}
+    configs = {"tick.ms": "10"}
     topic = {"name": "trades", "partitions": 1, "schema": trades.schema, "indexes": ["symbol"], "configs": configs}
     node.post_json("/api/v1/topics", topic)
     produce(trades, node, seal)
