@@ -176,7 +176,14 @@ async def test_attributes_are_shown_as_read_only() -> None:
     async with opened_node(FaultyDisk()) as member:
         topic = await member.node.topic_admin.create_topic(NewTopic(name="t", schema=SCHEMA))
         read_only = [entry.name for entry in member.node.topic_admin.topic_configs(topic) if entry.is_read_only]
-        assert read_only == ["aggregates", "indexes", "schema", "schema.bindings", "schema.registry.managed"]
+        assert read_only == [
+            "aggregates",
+            "indexes",
+            "indexes.series",
+            "schema",
+            "schema.bindings",
+            "schema.registry.managed",
+        ]
 
 
 async def test_views_are_read_only_topics_with_a_name_and_an_id() -> None:

@@ -15,6 +15,7 @@ ONLINE = """
     topics propose metrics --apply
     topics describe metrics
     topics alter metrics --attribute 'used=double lenient'
+    topics alter metrics --indexes host
     topics alter metrics --config value.format=line
     topics alter metrics --config event.time.format=ns
     topics alter metrics --config lateness.ms=60000

@@ -1,12 +1,13 @@
 """Pack transfer between replicas: a returning or new replica receives truncated records as packs."""
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raft.errors import InstallFailedError
+from raft.errors import InstallFailedError, TransferFailedError
 from raft.interfaces import GroupId, NodeId
 from raft.settings import RaftSettings
 from sharding.api.topics import NewTopic, Topic
@@ -105,9 +106,11 @@ async def test_returning_and_new_nodes_receive_all_earlier_records(tmp_path: Pat
             assert [await read_values(member, topic, index) for index in range(2)] == wanted, f"node {member.node_id}"
         # Node 3 has its own copy, so it can lead every shard and serve all records.
         for shard in cluster.node(3).shards.values():
-            if not shard.is_leader:
-                leader = next(one for one in cluster.replicas(shard.shard_id) if one.is_leader)
-                await leader.group.transfer(NodeId(3))
+            while not shard.is_leader:  # On a busy machine, a transfer can time out.
+                for leader in (one for one in cluster.replicas(shard.shard_id) if one.is_leader):
+                    with suppress(TransferFailedError):
+                        await leader.group.transfer(NodeId(3))
+                await asyncio.sleep(0.01)
         await cluster.until(lambda: all(shard.is_leader for shard in cluster.node(3).shards.values()), what="3 leads")
         await write(cluster, topic, 600, 700)
         assert await read_values(cluster[3], topic, 0) == [*range(0, 700, 2)]
