@@ -16,6 +16,7 @@ class PrefixCache(RecordCache):
 
     def __init__(self, cache: DecodedCache, version: object) -> None:
         super().__init__(cache)
+        self._entries = cache.keys
         self.version: Final = version
         self.key_count_min = 0
 

@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
 CACHE_BYTES_MAX = 96 << 20
 # The weights in the shared budget. A node adds its three caches of batches and packs, with a weight of 1 each.
-COLUMNS_WEIGHT, DERIVED_WEIGHT, RECENT_WEIGHT = 5, 8, 4
+COLUMNS_WEIGHT, DERIVED_WEIGHT, KEYS_WEIGHT, RECENT_WEIGHT = 5, 8, 12, 4
 # The footers that were parsed last stay even if the cache has no room, or a scan would parse one for each of its reads.
 KEPT_FOOTER_COUNT = 4
 # The estimated memory of a cache entry without its data.
@@ -80,19 +80,23 @@ _IDS = count()
 class DecodedCache:
     """The caches of decoded data.
 
-    `columns` has entire columns of row groups, `derived` what takes a scan of whole records, and `recent` the rest.
+    `columns` has entire columns of row groups, and `derived` those decoded from records. `keys` has what takes a scan
+    but grows only with the distinct keys or values, so that no other scan displaces it. `recent` has the rest.
+
     The size and the capacity include the other caches that are added to `budget`.
     """
 
     def __init__(self, bytes_max: int = CACHE_BYTES_MAX) -> None:
         self.configured_bytes_max = bytes_max
         self.recent = BytesCache[ColumnKey, object](bytes_max)
-        self.columns = ScanResistantCache[ColumnKey, Column | StringValues](bytes_max)
+        self.columns = ScanResistantCache[ColumnKey, Column](bytes_max)
         self.derived = ScanResistantCache[tuple[Hashable, ...], object](bytes_max)
+        self.keys = ScanResistantCache[tuple[Hashable, ...], object](bytes_max)
         self.budget = SharedBudget(bytes_max)
         self.budget.add(self.recent, RECENT_WEIGHT)
         self.budget.add(self.columns, COLUMNS_WEIGHT)
         self.budget.add(self.derived, DERIVED_WEIGHT)
+        self.budget.add(self.keys, KEYS_WEIGHT)
         self.last_footers: deque[RunMetadata] = deque(maxlen=KEPT_FOOTER_COUNT)
         self._released: deque[int] = deque()
         self._lock = Lock()
@@ -122,7 +126,7 @@ class DecodedCache:
             return
         with self._lock:
             run_ids = {self._released.popleft() for _ in range(len(self._released))}
-        for cache in (self.recent, self.columns, self.derived):
+        for cache in (self.recent, self.columns, self.derived, self.keys):
             cache.remove_if(lambda key: key[0] in run_ids)
 
 
@@ -279,7 +283,7 @@ class RunColumns:
     def decode(self, group: int, names: Sequence[str]) -> list[Column]:
         """Return entire columns of a row group, through the cache. Raises InvalidQueryError or DamagedRunError."""
         run_id = self._id
-        found = cast("list[Column | None]", self._cache.columns.get_many([(run_id, group, name) for name in names]))
+        found = self._cache.columns.get_many([(run_id, group, name) for name in names])
         return [self._load(group, names[at]) if one is None else one for at, one in enumerate(found)]
 
     def are_cached(self, group: int, names: Sequence[str]) -> bool:
@@ -289,10 +293,10 @@ class RunColumns:
     def list_values(self, name: str) -> StringValues | None:
         """Return the strings of a column from its dictionary pages, or None if it has too many or is not text."""
         key = (self._id, WHOLE_RUN, name)
+        if (found := self._cache.keys.get_many([key])[0]) is not None:
+            return cast("StringValues", found)
         if name in self._unshared or not self.metadata.dictionary_pages.is_text(name):
             return None
-        if (found := self._cache.columns.get_many([key])[0]) is not None:
-            return cast("StringValues", found)
         before_long_work()
         shared, groups = self._shared_dictionary(name), range(self.file.metadata.num_row_groups)
         for group in groups:
@@ -307,7 +311,7 @@ class RunColumns:
                 return None
         has_nulls = any(self.metadata.dictionary_pages.may_have_nulls(group, name) for group in groups)
         values = StringValues(shared.strings, has_nulls)
-        self._cache.columns.put(key, values, ENTRY_BYTES, shared)
+        self._cache.keys.put(key, values, ENTRY_BYTES, shared)
         return values
 
     def find_dictionary(self, name: str) -> Sequence[str] | None:

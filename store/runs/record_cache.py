@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, cast
 import numpy as np
 from numpy.typing import NDArray
 
-from ..limits.scan_resistant_cache import ScanResistantCache, SharedPart
+from ..limits.scan_resistant_cache import SharedPart
 from ..model.blocks import Column
 from .columns import ENTRY_BYTES, DecodedCache
 
@@ -20,7 +20,7 @@ class RecordCache:
     def __init__(self, cache: DecodedCache) -> None:
         self.shared: Final = cache
         self.owner_id: Final = cache.register(self)
-        self._entries = cast("ScanResistantCache[Hashable, Any]", cache.derived)
+        self._entries = cache.derived
 
     def get_many(self, keys: Iterable[Hashable]) -> list[Any]:
         return self._entries.get_many([(self.owner_id, key) for key in keys])

@@ -2,6 +2,7 @@
 
 import json
 import random
+from itertools import product
 
 import pyarrow as pa
 import pytest
@@ -120,6 +121,9 @@ async def test_a_statement_reads_only_new_records_even_if_a_later_one_overtakes_
         topic = await create(node, kind)
         await produce(node, "t", 0, [(at, b"%d" % (at // 10), 1) for at in range(500)])
         assert (await read(sql, text), work) == ([(50, 50)], {"scanned": 500, "fetched": 50})
+        caches = node.services.caches
+        for cache, number in product((caches.derived, caches.columns, caches.recent), [*range(300)] * 2):
+            cache.put((-1, number), "the entry of another scan", caches.configured_bytes_max // 100)
         await produce(node, "t", 0, [(600, b"0", 2)])
         earlier = await node.node.streams.get("t").take_snapshot(ALL_TIME, finality=Finality.IF_PASSED)
         await produce(node, "t", 0, [(1, b"1", 3), (2, b"2", None)])

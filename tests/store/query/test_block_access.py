@@ -239,6 +239,19 @@ def test_an_aggregate_decodes_times_only_where_they_matter(run, every_ms):
         assert cache.columns.miss_count > miss_count or every_ms < 100
 
 
+def test_a_list_of_values_outlasts_scans_and_needs_no_footer(run):
+    cache = DecodedCache(100_000)
+    fresh, *others = (reopen(run, cache) for _ in range(8))
+    values = list_values(fresh, "symbol")
+    for other in others:
+        for _ in range(3):
+            read_blocks(other, NAMES)
+    with without_waiting():
+        assert list_values(fresh, "symbol") is values
+        with pytest.raises(WouldWaitError):
+            fresh.groups_in(ALL_TIME)
+
+
 def test_a_dictionary_that_grows_until_it_is_given_up_is_counted(run, monkeypatch):
     monkeypatch.setattr(shared_dictionary, "STRINGS_MAX", 22)
     cache = DecodedCache()

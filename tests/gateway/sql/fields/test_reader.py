@@ -106,7 +106,7 @@ async def test_cached_fields_give_duckdbs_results_and_exact_counts(tmp_path, mon
 
         await node.erasures.erase("t", key := next(one["_key"] for one in rows if one["_key"] != rows[333]["_key"]))
         (cache := node.time.caches).remove_released()
-        assert cache.derived.size_bytes == 0
+        assert cache.derived.size_bytes == cache.keys.size_bytes == 0
         # Blocks are also too large for one fetch, and overlap too much for an ordered scan.
         monkeypatch.setattr(payload_size, "PAYLOAD_BYTES_MAX", 1_500)
         monkeypatch.setattr(ordered_scan, "BUFFERED_EVENTS_MAX", 0)
