@@ -39,6 +39,10 @@ COMMANDS: Mapping[str, str] = {
     "latency": "benchmarks end_to_end_latency --rounds 1 --plot docs/images/latency.svg",
     "sql-large": "benchmarks against_questdb --events 100000000 --split-bytes 268435456 --memory-bytes-max 1073741824"
     " --states sealed --runs 5",
+    "sql-indexed": "benchmarks against_questdb --events 100000000 --split-bytes 268435456"
+    " --memory-bytes-max 1073741824 --states sealed --runs 5 --index",
+    "uncached-history": "benchmarks uncached_history",
+    "long-history": "benchmarks long_history",
     "materialized-views": "benchmarks materialized_views --parts backfill mix latency --rounds 3 --seconds 30",
     "scale-out": "benchmarks scale_out --rounds 1 --events 6000000",
 }
