@@ -3,6 +3,7 @@
 Only text that becomes a zoned time is changed, so a comparison of two texts keeps its meaning.
 """
 
+from copy import deepcopy
 from functools import partial
 
 from .constant_times import OFFSET_REPAIRS, get_arguments, read_text, repair_offset
@@ -28,9 +29,12 @@ def accept_spaced_offsets(draft: Draft) -> bool:
     types = known | draft.find_types([*unknown, *(one for own in uses for one in own if id(one) not in known)])
     implicit = [one for own in uses if ZONED in map(types.get, map(id, own)) for one in own if needs_repair(one)]
     texts = [one for one in explicit if needs_repair(one) or types.get(id(one)) == "VARCHAR"]
+    casts = {id(get_node(use, "child")): use for use in draft.binding.expressions if use["class"] == "CAST"}
     for one in [*texts, *implicit]:
         if one["class"] == "CONSTANT":
             replace_node(one, make_string(repair_offset(read_text(one, draft.inputs) or "")))
+        elif one["class"] == "COLUMN_REF" and id(one) in casts:
+            wrap(casts[id(one)], _make_lazy_repair)
         else:
             wrap(one, _make_repair)
     for one in implicit:
@@ -43,6 +47,12 @@ def _make_repair(text: Json) -> Json:
     for pattern, filler in OFFSET_REPAIRS.items():
         text = make_call("regexp_replace", text, make_string(pattern), make_string(rf"\1{filler}\2"))
     return text
+
+
+def _make_lazy_repair(cast: Json) -> Json:
+    """Repair only the rejected values of a column, because the patterns cost twice as much as the cast."""
+    attempts = [deepcopy(cast) | {"try_cast": True}, cast | {"child": _make_repair(get_node(cast, "child"))}]
+    return {"class": "OPERATOR", "type": "OPERATOR_COALESCE", "children": attempts}
 
 
 def _list_converted(use: Json) -> list[Json]:

@@ -29,7 +29,8 @@ def test_other_rows_are_a_difference(other):
 
 @pytest.mark.evidence
 @pytest.mark.parametrize("data", against_questdb.WORKLOADS)
-def test_questdb_returns_the_same_results(data, monkeypatch, capsys):
+@pytest.mark.parametrize("flags", [[], ["--index"]], ids=["plain", "indexed"])
+def test_questdb_returns_the_same_results(data, flags, monkeypatch, capsys):
     monkeypatch.setattr(against_questdb, "WARM_UP_RUNS", 0)
-    main(["against_questdb", "--data", data, "--events", "100000", "--runs", "1", "--states", "live", "sealed"])
+    main(["against_questdb", "--data", data, *flags, "--events", "100000", "--runs", "1", "--states", "live", "sealed"])
     assert capsys.readouterr().out.count("geometric mean") == 2
