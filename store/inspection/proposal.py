@@ -3,11 +3,13 @@
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from decimal import Decimal
 from typing import Final
 
 import msgspec
 
 from ..decoding.decode_failures import NEEDS_LINE_FORMAT
+from ..decoding.python_json_fields import INT64_MAX
 from ..decoding.stated_types import NUMBERS, OWN_TYPES
 from ..errors import InvalidSchemaError
 from ..model.declarations import expand_names, implied_path
@@ -17,7 +19,7 @@ from ..model.schema import ATTRIBUTE_COUNT_MAX, Schema
 from ..model.time_formats import TimeFormat, infer_time_format
 from ..model.timestamps import parse_timestamp_ms
 from .causes import Unreadable
-from .documents import as_number, is_declarable, to_printable
+from .documents import as_number, is_declarable, parse_number, to_printable
 from .field_inference import AGREEMENT_MIN, FoundField, find_fields, guess_field, has_time_name, is_document
 from .fix_commands import (
     LINE_FORMAT_OPTIONS,
@@ -48,6 +50,7 @@ _CLOUD_EVENT_TIME: Final = "ce_time"
 _CLOUD_EVENT_ATTRIBUTES: Final = ("ce_type", "ce_source", "ce_subject")
 # Faust adds this member, with the name of the class, to each Record, including nested ones.
 _FAUST_METADATA: Final = "__faust"
+_LONG_INTEGER: Final = re.compile(r"-?[0-9]{19,}")
 _TEXT_SUFFIX: Final = "_text"
 _DATE_CHARACTERS: Final = len("2026-01-05")
 
@@ -113,6 +116,7 @@ def propose(
         sample = sample.as_lines()
     unreadable = [one for one in map(sample.read, rows) if isinstance(one, Unreadable)]
     found = [one for one in find_fields(sample) if one.values and _FAUST_METADATA not in one.field.path.steps]
+    found = [one._replace(field=_as_text(one.field)) if _rounds_integers(sample, one) else one for one in found]
     headers = [_read_header(sample, rows, name) for name in _CLOUD_EVENT_ATTRIBUTES]
     header_fields = [FoundField(Field(AttributeType.STRING, path), values) for path, values in headers if values]
     attributes, omitted = _name_attributes(schema, [*found, *header_fields])
@@ -221,6 +225,19 @@ def _iter_coverage_notes(topic: str, sample: Sample, found: Sequence[FoundField]
 def _may_round(found: FoundField) -> bool:
     is_decimal = found.stated is not None and found.stated.may_round
     return is_decimal or any(isinstance(one, int) and abs(one) > EXACT_INTEGER_MAX for one in found.values)
+
+
+def _rounds_integers(sample: Sample, found: FoundField) -> bool:
+    """Return whether a double would round a whole number that is too large for a long."""
+    sizes = (abs(parse_number(one) or as_number(one) or 0) for one in found.values)
+    if found.field.kind is not AttributeType.DOUBLE or not any(one > INT64_MAX for one in sizes):
+        return False
+    # The sampled values may be rounded already, so the digits come from the decoder.
+    if not _is_valid("digits", declaration := declare("digits", _as_text(found.field))):
+        return False
+    schema = Schema.of({"digits": declaration}).with_lines(is_read=sample.reads_lines)
+    texts = sample.decode(schema).columns["digits"].dictionary or ()
+    return any(_LONG_INTEGER.fullmatch(one) and Decimal(one) != Decimal(float(one)) for one in texts)
 
 
 def _has_text_too(found: FoundField) -> bool:

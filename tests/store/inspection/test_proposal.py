@@ -6,6 +6,7 @@ from store.inspection.located_records import SampledRecord
 from store.inspection.proposal import propose
 from store.inspection.samples import Sample
 from store.model.schema import Schema
+from store.query.column_arrays import to_arrow_array
 from tests.support.registry_fixtures import make_record, registered
 
 
@@ -30,3 +31,19 @@ def test_the_attribute_of_a_series_is_suggested_as_an_index(template, name):
     assert name is None or proposal.index.command.endswith(f"--indexes {name}")
     assert "--indexes" not in proposal.command
     assert propose("t", Schema.of({"a": "long"}, (), ["a"]), sample).index is None
+
+
+@pytest.mark.parametrize(
+    ("number", "kind"),
+    [
+        *((one, "string") for one in (2**63 + 1, -(2**63) - 1, 10**29 + 1)),
+        *((one, "double") for one in (2**64, 1.5e30)),
+        (2**63 - 1, "long"),
+    ],
+)
+def test_a_whole_number_that_a_double_would_round_is_proposed_as_text(number, kind):
+    sample = Sample([SampledRecord(0, make_record(f'{{"n": {one}}}'.encode())) for one in (number, 5)])
+    [attribute] = propose("t", None, sample).attributes
+    assert attribute.declaration.split()[0] == kind
+    column = sample.decode(Schema.of({"n": attribute.declaration})).columns["n"]
+    assert to_arrow_array(column)[0].as_py() == (str(number) if kind == "string" else number)

@@ -36,11 +36,13 @@ def test_a_nested_avro_decimal_gets_an_exact_alternative_and_a_double_does_not(t
         assert read_alternative(avro(schema, {"bill": {"total": Decimal(total)}, "ratio": 0.1}), schemas) == [total]
 
 
-def test_a_large_protobuf_uint64_gets_an_exact_alternative_and_a_float_does_not(tmp_path):
+def test_a_large_protobuf_uint64_is_proposed_as_text_without_a_note(tmp_path):
     file = FileDescriptorProto(name="order.proto", syntax="proto3")
     fields = file.message_type.add(name="Order").field
     fields.add(name="count", number=1, type=FieldDescriptorProto.TYPE_UINT64, label=1)
     fields.add(name="ratio", number=2, type=FieldDescriptorProto.TYPE_FLOAT, label=1)
     schemas = registered(tmp_path, {7: (SchemaKind.PROTOBUF, serialized(file), ())})
     value = prefix(7) + protobuf(file, "Order", {"count": 2**64 - 1, "ratio": 0.1}, b"\0")
-    assert read_alternative(value, schemas) == [str(2**64 - 1)]
+    proposal = propose("orders", None, Sample([SampledRecord(0, make_record(value))], schemas))
+    cells = decode_cells({one.name: one.declaration for one in proposal.attributes}, [make_record(value)], schemas)
+    assert (cells["count"], proposal.notes) == ([str(2**64 - 1)], ())
