@@ -3,6 +3,8 @@
 The check puts a *sort prefix* before each quoted number that the statement orders, and runs it twice over the same
 snapshots: with one prefix for all numbers, and with a prefix that sorts by their value. The results must have the same
 digest. Nothing else may distinguish the runs, so they have one thread, one `now()` and one random seed.
+
+SUMMARIZE and ASOF JOIN with USING have no place for a prefix, so they fail unless all numbers have one shape.
 """
 
 import re
@@ -10,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from random import SystemRandom
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from store.errors import InvalidQueryError
 
@@ -37,7 +39,7 @@ from .expressions import (
 from .fields.fidelity import Fidelity
 from .fields.uses import BY_FIRST, BY_SECOND, EXTREME, INEQUALITY, iter_values, list_pivot_expressions
 from .modifier_nesting import nest_query
-from .number_texts import choose_cast
+from .number_texts import NUMBER, choose_cast
 from .process import SqlConnection
 from .quoting import quote_name
 from .syntax_tree import Json, get_node, get_nodes, get_path, get_text, set_path, to_canonical_json
@@ -64,6 +66,8 @@ class _Ordering(NamedTuple):
     operands: Sequence[Json]
     values: Sequence[Json | Column]
     query: Relation | None = None
+    clause: str = ""
+    """The syntax that orders the values, if it has no place for a prefix."""
 
 
 class OrderCheck:
@@ -74,7 +78,7 @@ class OrderCheck:
         self._orderings = list[_Ordering]()
         self.fields = dict[Fidelity, str]()
         for one in _iter_orderings(binding):
-            found = draft.find_quoted_numbers(one.values, binding)
+            found = draft.find_quoted_numbers(self._iter_leaves(one), binding)
             if fields := {field: name for field, name in found.items() if not field.is_identifier}:
                 self._orderings.append(one)
                 self.fields |= fields
@@ -92,14 +96,20 @@ class OrderCheck:
 
     def may_differ(self) -> bool:
         """Return False if the rows that have been read so far are known to have the same order in both meanings."""
-        return any(len(shapes := {*self._iter_shapes(one)}) > 1 or None in shapes for one in self._orderings)
+        return any(map(self._mixes_shapes, self._orderings))
 
-    def _iter_shapes(self, ordering: _Ordering) -> Iterator[str | None]:
-        for one in iter_values(ordering.values, self._binding, only_leaves=True):
+    def _iter_leaves(self, ordering: _Ordering) -> Iterator[Json | Column]:
+        return iter_values(ordering.values, self._binding, is_order=True)
+
+    def _mixes_shapes(self, ordering: _Ordering) -> bool:
+        shapes = set[str | None]()
+        for one in self._iter_leaves(ordering):
             if isinstance(one, Column):
-                yield next((field.shape for field in self._draft.find_quoted_numbers([one], self._binding)), None)
+                own = [field.shape for field in self._draft.find_quoted_numbers([one], self._binding)]
             else:
-                yield _make_shape(read_text(one, self._draft.inputs))
+                own = [_make_shape(text)] if re.match(NUMBER, text := read_text(one, self._draft.inputs) or "") else []
+            shapes.update(own if own or ordering.clause else [None])  # Only the two runs can decide on other values.
+        return len(shapes) > 1 or None in shapes
 
     async def compare(self, executor: StatementExecutor, parameters: Sequence[object] | Mapping[str, object]) -> None:
         """Run both meanings, which changes the draft's tree and ends its running query. Raises: InvalidQueryError."""
@@ -109,6 +119,7 @@ class OrderCheck:
         texts = " and ".join(f"CAST({quote_name(one)} AS VARCHAR)" for one in names)
         subject = f"The values of {' and '.join(names)} are text"
         remedy = f"Write {numbers} for the order of numbers, or {texts} for the order of text."
+        remedy += " If a text function such as trim reads the field, cast the function's result instead."
         await executor.run(partial(_begin_check, kind=kind))
         text, seed = await executor.run(self._format_digest), SystemRandom().random()
 
@@ -125,12 +136,16 @@ class OrderCheck:
                 raise DuckDbError(error.fault, message.join([OWN_ERROR_MARK] * 2)) from error
 
         digest = await executor.run(partial(compute, is_numeric=False))
+        clauses = (one.clause for one in self._orderings if one.clause and self._mixes_shapes(one))
+        if clause := await executor.run(lambda _: next(clauses, "")):
+            cause = f"{subject}, and their order as numbers may give a different result in {clause}"
+            raise InvalidQueryError(f"{cause}, so select them with a cast in its input. {remedy}")
         if await executor.run(lambda connection: self.may_differ() and compute(connection, is_numeric=True) != digest):
             raise InvalidQueryError(f"{subject}, and their order as numbers gives a different result. {remedy}")
         await executor.run(lambda connection: connection.run("ROLLBACK"))
 
     def _format_digest(self, connection: SqlConnection) -> str:
-        for item in self._binding.list_unnamed():
+        for item in (one for one in self._binding.list_unnamed() if one["class"] != "POSITIONAL_REFERENCE"):
             item["alias"] = self._draft.parser.format_expression(connection, item)
         keys = {
             one.query: [own.node for own in self._orderings if own.query is one.query]
@@ -180,6 +195,12 @@ def _begin_check(connection: SqlConnection, kind: str) -> None:
 def _iter_orderings(binding: Binding) -> Iterator[_Ordering]:
     results = {id(one.node): one.columns for one in binding.queries}
     for query in binding.queries:
+        for join in (one for one in query.joins if one.node.get("ref_type") == "ASOF"):
+            yield _Ordering(join.node, [], [*join.partners[-1:], *join.using[-1:]], clause="ASOF JOIN")
+        for node in (one.node for one in query.sources if one.node.get("show_type") == "SUMMARY"):
+            yield from (
+                _Ordering(node, [], [one], clause="SUMMARIZE") for one in results.get(id(node.get("query")), [])
+            )
         for key in list_sort_keys(get_nodes(query.node, "modifiers")):
             if _is_all(key) and query.sure_count is None:
                 yield from (_Ordering(make_integer(at), [], [one], query) for at, one in enumerate(query.columns, 1))
@@ -243,6 +264,8 @@ def _is_all(key: Json) -> bool:
 
 def _find_position(key: Json, query: Relation, binding: Binding) -> int:
     """Return the position of the result column that a sort key names or repeats, or 0."""
+    if key["class"] == "POSITIONAL_REFERENCE":
+        return cast("int", key.get("index", 0))
     column, text, name = binding.resolve(key), to_canonical_json(key), get_path(key)[-1:]
     for at, one in enumerate(query.columns[: query.sure_count], 1):
         if column is not None:

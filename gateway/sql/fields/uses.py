@@ -7,7 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Flag, auto
-from typing import Final
+from typing import Final, cast
 
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 
@@ -35,6 +35,12 @@ _PICKS_FIRST: Final = re.compile(
 )
 _MAPS: Final = re.compile(r"((list|array)_)?(transform|apply|reduce)")
 _JOINS_LISTS: Final = re.compile(r"flatten|(list|array)_(concat|cat|append|prepend)")
+_EDITS_FIRST: Final = re.compile(
+    r"[lr]?trim|[lr]pad|lower|upper|[lu]case|(regexp_)?replace|translate|reverse|repeat|nfc_normalize|strip_accents"
+    r"|(left|right|substr|substring)(_grapheme)?|regexp_extract(_all)?|\w*split\w*|string_to_array|array_to_string"
+    r"|url_(en|de)code|string_agg|listagg|group_concat|(list|array)_(extract|element|slice)"
+)
+_EDITS_ANY: Final = re.compile(r"\|\||concat(_ws)?|format|printf")
 _TEXTUAL: Final = re.compile(
     r"!?~~.*|\|\||concat\w*|upper|lower|len(gth)?|left|right|replace|contains|\w+_with|(regexp|str|substr|split)\w*"
     r"|[lr]?trim|[lr]pad|md5|hash|listagg|group_concat"
@@ -130,11 +136,12 @@ def _classify_other(node: Json) -> tuple[Use, list[Json]]:
 
 
 def iter_values(
-    expressions: Iterable[Json | Column], binding: Binding | None = None, *, only_leaves: bool = False
+    expressions: Iterable[Json | Column], binding: Binding | None = None, *, is_order: bool = False
 ) -> Iterator[Json | Column]:
     """Yield these expressions and those whose values they may return. A binding adds the columns behind names.
 
-    Behind a reference such as `point.x`, only that member of a struct counts.
+    Behind a reference such as `point.x`, only that member of a struct counts. With `is_order`, the search also passes
+    through functions that edit text, `VALUES`, `#1` and whole rows, and yields only the leaves and those functions.
     """
     pending, seen = [(one, "") for one in expressions], set[tuple[int, str]]()
     reshaped = None
@@ -154,12 +161,46 @@ def iter_values(
                 member = fold_name(unknown) if len(path) == 2 else ""
             elif node.get("type") in SUBSCRIPTS or get_function(node).endswith("_extract"):
                 member = ""
-        if not (inputs and only_leaves):
+        edited = _list_edited(node, binding) if is_order and binding and not isinstance(node, Column) else ()
+        if is_order and binding:
+            inputs = edited or _list_cells(node, member, binding) or inputs
+        if edited or not (inputs and is_order):
             yield node
         pending += [(one, member) for one in inputs]
         if unknown and not inputs and binding is not None:
-            reshaped = _find_reshaped(binding) if reshaped is None else reshaped
+            reshaped = _find_reshaped(binding, is_order=is_order) if reshaped is None else reshaped
             pending += [(one, "") for one in reshaped.get(fold_name(unknown), reshaped[""])]
+
+
+def _list_edited(node: Json, binding: Binding) -> Sequence[Json | Column]:
+    """Return the operands whose text an expression may return in part, or with changes."""
+    if node.get("type") in SUBSCRIPTS:
+        return get_nodes(node, "children")[:1]
+    function, arguments = get_text(node, "function_name").lower(), _list_operands(node, binding)
+    return arguments if _EDITS_ANY.fullmatch(function) else arguments[:1] if _EDITS_FIRST.fullmatch(function) else []
+
+
+def _list_operands(node: Json, binding: Binding) -> Sequence[Json | Column]:
+    """Return the receiver and the arguments of a call. A lambda's parameter stands for the list that it iterates."""
+    if call := binding.lambda_calls.get(id(node)):
+        return [*_list_operands(call, binding)[:1], *get_arguments(node)]
+    return [*filter(None, [binding.receivers.get(id(node))]), *get_arguments(node)]
+
+
+def _list_cells(node: Json | Column, member: str, binding: Binding) -> Sequence[Json | Column]:
+    """Return the values behind a column of VALUES, a position such as `#1`, or the name of a table."""
+    if isinstance(node, Column):
+        if not (node.source and (rows := cast("list[list[Json]]", node.source.relation.node.get("values")))):
+            return []
+        at = [*node.source.columns.values()].index(node)
+        return [one for row in rows for one in row[at : at + 1]]
+    if node.get("class") not in {"POSITIONAL_REFERENCE", "COLUMN_REF"} or binding.resolve(node):
+        return []
+    sources = [one for use, one in binding.whole_rows if use is node]
+    columns = [one for source in sources for one in source.columns.values()]
+    if (at := cast("int", node.get("index"))) and all(one.is_exact for one in sources):
+        return columns[at - 1 : at]
+    return [one for one in columns if member and fold_name(one.name) == member] or columns
 
 
 def _list_column_inputs(column: Column) -> Sequence[Json | Column]:
@@ -172,14 +213,12 @@ def _list_column_inputs(column: Column) -> Sequence[Json | Column]:
 def _list_inputs(node: Json, binding: Binding | None) -> Sequence[Json | Column]:
     if binding and (column := binding.resolve(node)):
         return [column]
-    if binding and "column_names" in node and (call := binding.lambda_calls.get(id(node))):
-        return [binding.receivers[id(call)]] if id(call) in binding.receivers else get_arguments(call)[:1]
     if binding and node.get("class") == "STAR":
         sources = [one for star in binding.stars if star.node is node for one in star.items]
         sources += [one for use, one in binding.whole_rows if use is node]
         return [one for source in sources for one in (*source.columns.values(), *get_nodes(source.node, "aggregates"))]
-    function, receiver = get_text(node, "function_name").lower(), binding and binding.receivers.get(id(node))
-    arguments = [receiver, *get_arguments(node)] if receiver else get_arguments(node)
+    function = get_text(node, "function_name").lower()
+    arguments = _list_operands(node, binding) if binding else get_arguments(node)
     if _MAPS.fullmatch(function):
         return [get_node(one, "expr") for one in get_arguments(node) if "lhs" in one]
     if _PICKS_ANY.fullmatch(function) or _JOINS_LISTS.fullmatch(function) or function == "if":
@@ -194,10 +233,10 @@ def _list_inputs(node: Json, binding: Binding | None) -> Sequence[Json | Column]
     return (get_nodes(node, "children") or list_alike(node)) if is_choice else []
 
 
-def _find_reshaped(binding: Binding) -> dict[str, list[Json | Column]]:
+def _find_reshaped(binding: Binding, *, is_order: bool) -> dict[str, list[Json | Column]]:
     """Return the values behind the columns of PIVOT, UNPIVOT and `unnest`, which the binder leaves unknown, by name.
 
-    The empty name stands for all others.
+    The empty name stands for all others. `is_order` adds the names that `#1` and `COLUMNS` may pass on.
     """
     found = defaultdict[str, list[Json | Column]](list)
     for node, source in binding.whole_rows:
@@ -212,6 +251,9 @@ def _find_reshaped(binding: Binding) -> dict[str, list[Json | Column]]:
                 found[fold_name(name)] += source.columns.values() if any(map(has_star, entries)) else entries
     for node in (one.node for query in binding.queries for one in query.sources if "function" in one.node):
         found[fold_name([*get_strings(node, "column_name_alias"), "unnest"][0])].append(get_node(node, "function"))
+    for source in (one for query in binding.selects if is_order and query.is_opaque for one in query.sources):
+        for name, column in source.columns.items():
+            found[name].append(column)
     return found
 
 

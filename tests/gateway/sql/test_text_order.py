@@ -67,16 +67,45 @@ AMBIGUOUS = {
     "WITH RECURSIVE r(p) AS (SELECT {} FROM t UNION SELECT p FROM r) SELECT max(p) FROM r": (100, "9.50"),
     "SELECT max(r.p) FROM (SELECT struct_pack(o := order_id, p := {}) AS r FROM t)": (100, "9.50"),
     "SELECT list_max([try(x) FOR x IN flatten(list([{}]))]) FROM t": (100, "9.50"),
+    'SELECT "max"::DOUBLE FROM (SUMMARIZE SELECT {} FROM t)': (100, 9.5),
+    "SUMMARIZE SELECT {} AS p FROM t": ("p", "p"),
+    "WITH c AS (SELECT _offset AS n, {} AS p FROM t) SELECT count(*) FROM c ASOF JOIN (FROM c WHERE n = 0) USING (p)": (
+        4,
+        1,
+    ),
+    "SELECT max(p) FROM t, (VALUES (symbol, {}), ('', NULL)) v(s, p)": (100, "9.50"),
+    "FROM (SELECT symbol, {} FROM t) ORDER BY #2": ("a", "b"),
+    "SELECT symbol, p FROM (SELECT 0 AS n, symbol, {} AS p FROM t) ORDER BY n, #2": ("a", "b"),
+    "SELECT max(#2) FROM (SELECT symbol, {} FROM t)": (100, "9.50"),
+    "SELECT #2, #1 FROM (SELECT {}, symbol FROM t) ORDER BY #2": ("a", "b"),
+    "SELECT max(p) FROM (SELECT #1 FROM (SELECT {} AS p FROM t))": (100, "9.50"),
+    "SELECT max(p) FROM (SELECT COLUMNS('p') FROM (SELECT {} AS p FROM t))": (100, "9.50"),
+    "SELECT max(s).p FROM (SELECT {} AS p FROM t) s": (100, "9.50"),
+    "SELECT symbol FROM (SELECT {} AS p, symbol FROM t) s ORDER BY s": ("a", "b"),
+    "SELECT list_max([x[1] FOR x IN list([{}])]) FROM t": (100, "9.50"),
+    "SELECT [x['p'] FOR x IN list(struct_pack(p := {})) IF x['p'] > '50'][1] FROM t": (100, "9.50"),
 }
 CLEAR = {
+    "SELECT min, max FROM (SUMMARIZE SELECT lower(rate), order_id, price::DOUBLE FROM t)": ("0.05", "0.35"),
+    "SELECT count(*) FROM t a ASOF JOIN t b USING (price, rate)": (4,),
+    "SELECT max(o), max(r) FROM t, (VALUES (order_id, price, rate)) v(o, p, r)": ("9.50", "0.35"),
+    "SELECT max(#1) FROM (SELECT order_id, price FROM t)": ("9.50",),
+    "FROM (SELECT symbol, price FROM t) ORDER BY #1, #2": ("a", "9.50"),
+    "SELECT price FROM (SELECT symbol, price FROM t) s ORDER BY s": ("9.50",),
+    "SELECT max(r.order_id) FROM (SELECT s AS r FROM (SELECT order_id, price FROM t) s)": ("9.50",),
+    "SELECT max(symbol || price), max(lpad(price, 6, '0')), max(lower(order_id)) FROM t": ("c100.00", "100.00", "9.50"),
+    "SELECT left(price, 1) AS p, count(*) FROM t GROUP BY p ORDER BY count(*), p": ("9", 1),
+    "SELECT DISTINCT concat(symbol, price) FROM t ORDER BY concat(symbol, price)": ("a9.50",),
+    "SELECT max(_value->>'price'), max(json_extract_string(_value, 'price')) FROM t": ("9.50", "9.50"),
+    "SELECT price FROM t ORDER BY price COLLATE nocase": ("10.25",),
     "SELECT price FROM t ORDER BY (order_id, price), {'o': order_id, 'p': price}": ("10.25",),
     "SELECT max((order_id, price))[2], count_if((order_id, price) > ('11.00', '1')) FROM t": ("9.50", 2),
     "SELECT max(r.o) FROM (SELECT {'o': order_id, 'p': price} AS r FROM t)": ("9.50",),
     "SELECT [r.p FOR r IN list({'o': order_id, 'p': price}) IF r.o > '50'] FROM t": (["9.50"],),
-    "SELECT list_max([x[1:2] FOR x IN list(price)]), [x FOR x IN list(order_id) IF x > '5'] FROM t": ("9.", ["9.50"]),
+    "SELECT list_max([x[1:1] FOR x IN list(price)]), [x FOR x IN list(order_id) IF x > '5'] FROM t": ("9", ["9.50"]),
     "SELECT list_filter(list(price), lambda v, i: v > '0' AND i > '3') FROM t": (["100.00"],),
     "SELECT order_id, price FROM t ORDER BY ALL": ("10.25", "10.25"),
-    "SELECT greatest(price, '1', NULL) FROM t ORDER BY price[1:2], _ts": ("10.25",),
+    "SELECT greatest(price, '1', NULL) FROM t ORDER BY price[1:1], _ts": ("10.25",),
     "SELECT symbol, price FROM t GROUP BY ALL ORDER BY min(_ts), t.price": ("a", "9.50"),
     "SELECT symbol, price FROM t UNION SELECT symbol, price FROM t ORDER BY t.symbol, price": ("a", "9.50"),
     "SELECT count(*) FROM t WHERE price > '50'": (1,),
@@ -147,6 +176,18 @@ async def test_an_ambiguous_order_fails_with_a_cast_for_each_meaning(tmp_path, s
         assert result.to_pylist() == [{"max(rate)": "0.15"}]
         result = await run_query(topics.sql, "SELECT price FROM t WHERE price LIKE ? ORDER BY 1 LIMIT ?", ["1%", 1])
         assert result.to_pylist() == [{"price": "10.25"}]
+
+
+async def test_text_functions_pass_on_the_ambiguity_until_their_result_is_cast(tmp_path):
+    calls = ["trim(price)", "replace(price, ',', '')", "concat('', price)", "price.lower()", "price || ''", "price[1:]"]
+    calls += ["split_part(price, '.', 1)", "[x.upper() FOR x IN [price]][1]", "ltrim(rate, '0.')"]
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", TRADES)
+        for call in calls:
+            with pytest.raises(InvalidQueryError, match=r"different result.*function's result"):
+                await topics.rows(f"SELECT max({call}) FROM t")
+            text = f"SELECT max_by(symbol, TRY_CAST({call} AS DOUBLE)), max_by(symbol, CAST({call} AS VARCHAR)) FROM t"
+            assert await topics.rows(text) == [("c", "a")], call
 
 
 async def test_ties_volatile_functions_and_long_results_are_no_difference(tmp_path):
