@@ -139,7 +139,9 @@ def _make_coalesce(*operands: Json) -> Json:
 
 def _make_number(text: Json, type_name: str) -> Json:
     """Convert text to a number. Only the integer types accept '0x10' and '0b11'."""
-    return _make_coalesce(_make_try_cast(text, type_name), make_cast(make_cast(deepcopy(text), "BIGINT"), type_name))
+    number, integer = _make_try_cast(text, type_name), make_cast(make_cast(deepcopy(text), "BIGINT"), type_name)
+    # DuckDB would move a repeated cast out of COALESCE, and then apply it to every row.
+    return make_case(_make_null_test(deepcopy(number)), integer, number)
 
 
 def _make_fraction(column: str) -> Json:
