@@ -38,9 +38,13 @@ _JOINS_LISTS: Final = re.compile(r"flatten|(list|array)_(concat|cat|append|prepe
 _EDITS_FIRST: Final = re.compile(
     r"[lr]?trim|[lr]pad|lower|upper|[lu]case|(regexp_)?replace|translate|reverse|repeat|nfc_normalize|strip_accents"
     r"|(left|right|substr|substring)(_grapheme)?|regexp_extract(_all)?|\w*split\w*|string_to_array|array_to_string"
-    r"|url_(en|de)code|string_agg|listagg|group_concat|(list|array)_(extract|element|slice)"
+    r"|url_(en|de)code|string_agg|listagg|group_concat|(list|array)_(extract|element|slice|select|where|pop_\w+|mode)"
+    r"|list_(any_value|string_agg|histogram)|histogram\w*|approx_top_k|element_at|filter|aggregate|fill|parse_\w+"
 )
-_EDITS_ANY: Final = re.compile(r"\|\||concat(_ws)?|format|printf")
+_EDITS_ANY: Final = re.compile(
+    r"\|\||concat(_ws)?|format|printf|overlay|path_join|switch|map(?!_contains)\w*|union_(value|extract)|remap_struct"
+    r"|(list|array)_(zip|pack|resize|intersect|push_\w+)|struct_(concat|insert|update|values|extract_at)"
+)
 _TEXTUAL: Final = re.compile(
     r"!?~~.*|\|\||concat\w*|upper|lower|len(gth)?|left|right|replace|contains|\w+_with|(regexp|str|substr|split)\w*"
     r"|[lr]?trim|[lr]pad|md5|hash|listagg|group_concat"

@@ -181,6 +181,7 @@ async def test_an_ambiguous_order_fails_with_a_cast_for_each_meaning(tmp_path, s
 async def test_text_functions_pass_on_the_ambiguity_until_their_result_is_cast(tmp_path):
     calls = ["trim(price)", "replace(price, ',', '')", "concat('', price)", "price.lower()", "price || ''", "price[1:]"]
     calls += ["split_part(price, '.', 1)", "[x.upper() FOR x IN [price]][1]", "ltrim(rate, '0.')"]
+    calls += ["map_values(map([1], [price]))[1]", "list_zip([price], [1])[1][1]", "struct_insert({a: 1}, p := price).p"]
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", TRADES)
         for call in calls:
