@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 
 from ..encoding.varints import encode_varint, read_varint
 from ..errors import CorruptBatchError, DamagedValueError
-from .outlines import Member, Outline, TypeKind
+from .outlines import NULL_TYPE, Member, Outline, TypeKind
 
 DEFAULT_KEY: Final = "timesplit.default"
 """Replaces the key `default` throughout a schema, because fastavro rejects some defaults that registries accept."""
@@ -61,6 +61,8 @@ class AvroOutline:
                 return Outline(TypeKind.LIST, list_items=cache(partial(self._list_types, schema["items"])))
             case "map":
                 return Outline(TypeKind.MAP, list_items=cache(partial(self._list_types, schema["values"])))
+            case "null":
+                return NULL_TYPE
             case "string":
                 return Outline(TypeKind.TEXT)
             case name:

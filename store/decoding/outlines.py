@@ -63,6 +63,9 @@ class Outline:
     symbols: Sequence[tuple[int, str]] = ()
 
 
+NULL_TYPE: Final = Outline(TypeKind.OTHER)
+
+
 class SchemaOutline(Protocol):
     """The *roots* of a schema, which are the types that a value can have. A root that is not a record has no name."""
 

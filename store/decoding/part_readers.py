@@ -11,7 +11,7 @@ from ..errors import DamagedValueError, LongCheckError, MissingSchemaError
 from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.byte_spans import Spans
 from ..model.dictionaries import unify_dictionaries
-from ..model.field_paths import RecordPart
+from ..model.field_paths import FieldPath, RecordPart
 from ..model.fields import AttributeType, Field
 from .compiled_plans import BinaryRows, try_compile
 from .connect_types import ENVELOPE_PAYLOAD
@@ -35,7 +35,7 @@ from .registry_framing import (
     may_be_binary,
     take_spans,
 )
-from .resolution import Plan, make_plan
+from .resolution import Plan, make_plan, resolve_cases
 from .schema_cache import SchemaCache, SchemaId, SchemaKind, ValueReader
 from .selection import UNUSABLE, WHOLE_TARGETS, Target, follow, read_utf8
 
@@ -43,6 +43,7 @@ from .selection import UNUSABLE, WHOLE_TARGETS, Target, follow, read_utf8
 _DOCUMENT_TYPES: Final = frozenset({dict, list, type(None)})
 _NO_ROOT: Final = Outline(TypeKind.ANY)
 _DECODINGS_MAX: Final = 64
+_EMPTY: Final = ('""', "[]", "{}", "null")
 
 
 class _Decoding(NamedTuple):
@@ -52,6 +53,8 @@ class _Decoding(NamedTuple):
     reader: ValueReader
     compiled: object | None
     is_unwrapped: bool
+    parents: Sequence[tuple[int, str, "DocumentReader"]]
+    """For each parent that may have another type: its field's index, its expected bracket, and a reader of its JSON."""
 
 
 class _Group(NamedTuple):
@@ -147,7 +150,29 @@ class DocumentReader:
         if documents:
             layers.append(self._convert_documents(documents, resolved))
         found = self._combine(data, layers, damaged) if layers or damaged else None
+        found = found and self._mark_parents(found, data, groups, is_brief=is_brief)
         return self._mark_unwrapped(found, data, groups, is_brief=is_brief) if found and self._unwrapped else found
+
+    def _mark_parents(
+        self, found: FieldColumns, data: Spans, groups: Sequence[_Group], *, is_brief: bool
+    ) -> FieldColumns:
+        """Mark the nulls whose parent has another type and is not empty. A parent's reader marks the outer ones."""
+        for group, (at, bracket, reader) in ((one, parent) for one in groups for parent in one.decoding.parents):
+            is_null, is_mistyped, code = found.columns[at].is_null, found.is_mistyped[at], DROP_CODES[Fault.PARENT]
+            rows = group.rows[:0] if is_null is None else group.rows[is_null[group.rows]]
+            rows = rows if is_mistyped is None else rows[~is_mistyped[rows]]
+            frames = {group.frame: np.arange(len(rows))}
+            own = take_spans(data, rows)
+            if len(rows) and (probe := DocumentReader._read_frames(reader, own, frames, set(), is_brief=is_brief)):
+                column, codes = probe.columns[0], found.drops.get(at, np.zeros(len(data.starts), np.uint8))
+                held = np.arange(len(rows)) if column.is_null is None else np.flatnonzero(~column.is_null)
+                texts = map((column.dictionary or ()).__getitem__, cast("list[int]", column.values[held].tolist()))
+                is_other = probe.drops.get(0, np.zeros(len(rows), np.uint8)) == code
+                is_other[held] = [one[0] != bracket and one not in _EMPTY for one in texts]
+                codes[rows[is_other & (codes[rows] == 0)]] = code
+                found = found._replace(drops={**found.drops, at: codes})
+                reader.release_dictionaries()
+        return found
 
     def _mark_unwrapped(
         self, found: FieldColumns, data: Spans, groups: Sequence[_Group], *, is_brief: bool
@@ -180,7 +205,13 @@ class DocumentReader:
         is_unwrapped = ENVELOPE_PAYLOAD not in names and any(
             one.path.steps[0] in names for one in self._unwrapped.values()
         )
-        return self._decodings.setdefault(key, _Decoding(plan, reader, compiled, is_unwrapped))
+        parents: list[tuple[int, str, DocumentReader]] = []
+        for at, field in enumerate(self._fields):
+            cases = () if outline is _NO_ROOT else resolve_cases(field, outline)
+            for steps in {one.steps[: one.unsure_depth] for one in cases if one.unsure_depth >= 0}:
+                probe = DocumentReader([Field(AttributeType.JSON, FieldPath(steps, self._part))], self._registered)
+                parents.append((at, "{" if isinstance(field.path.steps[len(steps)], str) else "[", probe))
+        return self._decodings.setdefault(key, _Decoding(plan, reader, compiled, is_unwrapped, parents))
 
     def _get_contents(self) -> ContentReader:
         if self._contents is None:

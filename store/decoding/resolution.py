@@ -18,7 +18,7 @@ import msgspec
 from ..model.bindings import NULL, Binding
 from ..model.field_paths import Step
 from ..model.fields import AttributeType, Field
-from .outlines import Member, Outline, TypeKind
+from .outlines import NULL_TYPE, Member, Outline, TypeKind
 from .selection import Branch, Target, follow, read_utf8
 
 PLANS_MAX: Final = 256
@@ -48,6 +48,8 @@ class Resolution(NamedTuple):
     parents: Sequence[Outline | None] = ()
     route: tuple[tuple[int, str], ...] = ()
     symbols: Sequence[tuple[int, str, str]] = ()
+    unsure_depth: int = -1
+    """The number of steps to the innermost parent that may have another type than the path needs, or -1."""
 
     @property
     def kinds(self) -> frozenset[TypeKind]:
@@ -185,6 +187,8 @@ def _walk(
     done = done._replace(parents=(*done.parents, records[0] if records else None))
     branch = _UNBOUND if (at := find_branch(binding, done.parents)) is None else binding.branches[at]
     container = TypeKind.MAP if isinstance(step, str) else TypeKind.LIST
+    if any(one.kind is not container and one is not NULL_TYPE and one not in records for one in types):
+        done = done._replace(unsure_depth=depth)
     inner = [item for one in types if one.kind is container for item in one.list_items()]
     inner += [one for one in types if one.kind is TypeKind.ANY]
     names = replace(binding, aliases=(*branch.aliases, *binding.aliases), beside=(*branch.beside, *binding.beside))
