@@ -277,7 +277,8 @@ def _part(inputs: Sequence[SplitManifest], partition: int) -> PartitionPart:
     """Combine one partition's offset intervals from all inputs. Earlier inputs may not have the partition."""
     parts = [one.parts[partition] for one in inputs if partition < len(one.parts)]
     spans = np.array(sorted(span for part in parts for span in part.intervals), np.int64).reshape(-1, 2)
-    return msgspec.structs.replace(parts[-1], intervals=coalesce_intervals(spans))
+    starts = [parts[0], *(one for before, one in pairwise(parts) if one.read_from != before.carried_first)]
+    return msgspec.structs.replace(parts[-1], intervals=coalesce_intervals(spans), read_from=starts[-1].read_from)
 
 
 def _format_numbers(inputs: Sequence[SplitManifest]) -> str:

@@ -217,7 +217,7 @@ class SplitWriter:
             number=job.number,
             version=job.version,
             runs=runs,
-            parts=partition_parts(opened, job.end_offsets, self._carried_first, self._carried_count),
+            parts=partition_parts(opened, job.end_offsets, self._carried_first, self._carried_count, job.first_offsets),
             boundary=job.boundary,
             last_tick=job.ticks[-1],
             totals_before=TotalsValue.of(self._ledger.totals_before),
@@ -503,6 +503,7 @@ def partition_parts(
     end_offsets: Sequence[int],
     carried_firsts: Sequence[int],
     carried_counts: Sequence[int],
+    first_offsets: Sequence[int] = (),
 ) -> list[PartitionPart]:
     """Build the manifest entry of each partition: the offsets in the runs, and those carried to later splits."""
     spans = np.concatenate([run.intervals() for run in runs])
@@ -516,6 +517,7 @@ def partition_parts(
                 intervals=coalesce_intervals(intervals[:, 2:]),
                 carried_first=carried_firsts[partition],
                 carried_count=carried_counts[partition],
+                read_from=first_offsets[partition] if first_offsets else None,
             )
         )
     return parts

@@ -157,6 +157,8 @@ class PartitionPart(msgspec.Struct, array_like=True, frozen=True, kw_only=True, 
     intervals: list[tuple[int, int]]
     carried_first: int
     carried_count: int
+    read_from: int | None = None
+    """The offset from which sealing has read every record of the log. It needs data format 9."""
 
 
 class SplitManifest(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
@@ -281,7 +283,8 @@ class SplitManifest(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
         for run in self.runs:
             counts = run.mistyped and {key: one for key, one in run.mistyped.items() if split_key(key)[1] == key}
             runs.append(msgspec.structs.replace(run, mistyped=counts, counts_all_faults=False, times={}))
-        return msgspec.structs.replace(self, runs=runs)
+        parts = [msgspec.structs.replace(one, read_from=None) for one in self.parts]
+        return msgspec.structs.replace(self, runs=runs, parts=parts)
 
     def without_inspection(self) -> "SplitManifest":
         """Return the manifest without the mistyped counts and writers of its runs, which need data format 8."""
