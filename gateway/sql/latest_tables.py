@@ -40,27 +40,29 @@ async def open_latest_tables(
     """
     if not statement.latest:
         return {}, []
-    plans = {name: snapshots[statement.tables[name]].scan_plan for name in statement.latest}
-    alternatives: dict[str, list[Sequence[Filter]]] = {}
-
-    def select(_: object) -> dict[str, LatestRecords]:
-        for name in sorted(plans):
-            conditions = filters.list_conditions(name, plans[name])
-            alternatives.setdefault(statement.tables[name], []).append(conditions)
-        return {
-            topic: select_latest(snapshots[topic].scan_plan, [AnyOf(own)], snapshots[topic].prefix)
-            for topic, own in alternatives.items()
-        }
-
-    found = await executor.run(select)
+    found = await executor.run(lambda _: select_tables(statement, snapshots, filters))
     scans = {name: found[statement.tables[name]].plan for name in statement.latest}
     warnings: list[TopicWarning] = []
     for topic, one in found.items():
-        first_ms = min(filters.get_span(name).first_ms for name in plans if statement.tables[name] == topic)
+        first_ms = min(filters.get_span(name).first_ms for name in scans if statement.tables[name] == topic)
         warnings += await find_latest_warnings(
             node, topic, snapshots[topic], one, executor, first_ms=first_ms, now_ms=now_ms
         )
     return scans, warnings
+
+
+def select_tables(
+    statement: Statement, snapshots: Mapping[str, StreamSnapshot], filters: TableFilters
+) -> dict[str, LatestRecords]:
+    """Choose the records of a statement's tables, by topic. Blocks."""
+    alternatives: dict[str, list[Sequence[Filter]]] = {}
+    for name in sorted(statement.latest):
+        topic = statement.tables[name]
+        alternatives.setdefault(topic, []).append(filters.list_conditions(name, snapshots[topic].scan_plan))
+    return {
+        topic: select_latest(snapshots[topic].scan_plan, [AnyOf(own)], snapshots[topic].prefix)
+        for topic, own in alternatives.items()
+    }
 
 
 async def find_latest_warnings(  # noqa: PLR0913 - a choice and its statement
@@ -126,11 +128,11 @@ async def _find_intact_ms(node: NodeApi, name: str, snapshot: StreamSnapshot, no
         if any(map(gt, oldest.boundary.cut, deleted)):
             return oldest.boundary.watermark_ms + 1
         # Records that expired before the first seal leave offsets that no tick has counted, all before the first event.
-        # Transactions leave such offsets too, but also after it.
+        # Transactions leave such offsets too, but also after it, and the seal has read those.
         for at, (part, own) in enumerate(zip(oldest.parts, deleted, strict=False)):
             count = oldest.totals.fresh[at] + oldest.totals.late[at] + part.carried_count
             first = min([part.carried_first, *(start for start, _ in part.intervals[:1])])
-            if own < oldest.last_tick.cut[at] - count <= first:
+            if own < oldest.last_tick.cut[at] - count <= first and (part.read_from is None or part.read_from > own):
                 [bounds] = await node.partition_reads.list_offset_ranges([(topic, at)])
                 if bounds is None or bounds[0] > own:
                     return oldest.last_tick.watermark_ms + 1

@@ -369,7 +369,7 @@ class SqlService:
         fields = None
         if binding.references:
             fields = FieldResolver(self._node, statement, binding, is_exhaustive=is_exhaustive)
-            statement = await fields.resolve(snapshots, spans, executor)
+            statement = await fields.resolve(snapshots, spans, filters, executor)
         if snapshots:
             schemas = {name: snapshots[one].scan_plan.schema for name, one in statement.tables.items() if one in spans}
         if fields is not None:

@@ -2,11 +2,13 @@
 
 Most statements with GROUP BY use an alias, and many never read a record. So the names of a topic's newest fields are
 cached, as hashes, because a name may be personal data that is erased. A name that would read an attribute in another
-case is also searched for like any field, and later statements search only the records that have arrived since.
+case is also searched for in the newest records and in the statement's whole time range. Later statements search only
+the records that have arrived since, and the *gaps*: the time ranges that no statement has needed yet.
 """
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -26,13 +28,15 @@ from ..bindings import HiddenName
 from ..execution import StatementExecutor
 from ..syntax_tree import fold_name
 from .decoder import RecordDecoder
+from .edge_scan import EdgeScan
 from .messages import describe_other_case, warn_hidden, warn_unsearched
-from .search import find_any_path, list_newest_names, list_paths
+from .search import SEARCHED, UNLIMITED, find_any_path, list_newest_names, list_paths
 
 CACHE_BYTES: Final = 2 << 20
 NAME_BYTES: Final = 200
 AGE_US_MAX: Final = 60_000_000
 GROWTH_MAX: Final = 1.25
+GAPS_MAX: Final = 32
 _READ_ERRORS: Final = (ShardingError, StoreError, OSError)
 """These do not fail a statement, because it may not need the values itself."""
 
@@ -48,7 +52,7 @@ class HiddenFields:
     def __init__(self, node: NodeApi) -> None:
         self._node = node
         self._samples = BytesCache[UUID, _Sample](CACHE_BYTES)
-        self._searched = BytesCache[tuple[UUID, frozenset[FieldPath]], str](CACHE_BYTES)
+        self._searched = BytesCache[tuple[UUID, frozenset[FieldPath]], tuple[str | None, list[TimeRange]]](CACHE_BYTES)
 
     async def check(
         self,
@@ -76,7 +80,7 @@ class HiddenFields:
                     raise InvalidQueryError(describe_other_case(topic, hidden))
                 sought.setdefault(topic, {}).update(dict.fromkeys(paths, hidden))
         for topic, paths in sought.items():
-            found = await self._search(topic, frozenset(paths), executor) if paths else None
+            found = await self._search(topic, frozenset(paths), spans[topic], executor) if paths else None
             if isinstance(found, str):
                 warnings |= {(topic, one.name): warn_unsearched(topic, one, found) for one in paths.values()}
             elif found:
@@ -84,31 +88,40 @@ class HiddenFields:
         return [*warnings.values()]
 
     async def _search(
-        self, name: str, paths: frozenset[FieldPath], executor: StatementExecutor
+        self, name: str, paths: frozenset[FieldPath], span: TimeRange, executor: StatementExecutor
     ) -> FieldPath | str | None:
-        """Return one of these paths that a topic has, or the text of a read error. Otherwise, keep the as-of token."""
+        """Return one of these paths that a topic has, or the text of a read error. Otherwise, keep the progress."""
         stream = await open_stream(self._node, name)
-        after = self._searched.get(key := (stream.topic.topic_id, paths))
+        token, gaps = known = self._searched.get(key := (stream.topic.topic_id, paths)) or (None, list[TimeRange]())
         decoder = RecordDecoder(stream.topic, self._node.streams.writer_schemas)
-        try:
-            snapshot = await stream.take_snapshot(ALL_TIME, finality=Finality.NO_ATTRIBUTES, after=after)
-        except _READ_ERRORS as error:
-            return str(error)
 
-        def search(_: object) -> FieldPath | str | None:
+        def search(edge: EdgeScan, _: object) -> FieldPath | str | None:
             try:
-                if found := find_any_path(decoder, snapshot.scan_plan, paths):
-                    return found
+                return find_any_path(edge, paths)
             except _READ_ERRORS as error:
                 return str(error)
-            self._searched.remove_if(lambda other: other == key)
-            self._searched.put(key, token, len(token) + NAME_BYTES * (len(paths) + 4))
-            return None
 
-        try:
-            return None if (token := snapshot.meta().as_of) == after else await executor.run(search)
-        finally:
-            snapshot.release()
+        pending = [(ALL_TIME, token, SEARCHED)]
+        for part, after, limit in pending:
+            try:
+                snapshot = await stream.take_snapshot(part, finality=Finality.NO_ATTRIBUTES, after=after)
+            except _READ_ERRORS as error:
+                return str(error)
+            try:
+                edge, as_of = EdgeScan(decoder, snapshot.scan_plan, part, limit), snapshot.meta().as_of
+                if as_of != after and (found := await executor.run(partial(search, edge))):
+                    return found
+            finally:
+                snapshot.release()
+            if limit is SEARCHED:
+                token, gaps = as_of, gaps if edge.is_complete and len(gaps) <= GAPS_MAX else [ALL_TIME]
+                pending += [(one, None, UNLIMITED) for one in _clip(gaps, span.first_ms, span.end_ms)]
+        if pending[1:]:
+            gaps = _clip(gaps, ALL_TIME.first_ms, span.first_ms) + _clip(gaps, span.end_ms, ALL_TIME.end_ms)
+        if (token, gaps) != known:
+            self._searched.remove_if(lambda other: other == key)
+            self._searched.put(key, (token, gaps), len(token or "") + NAME_BYTES * (len(paths) + len(gaps) + 4))
+        return None
 
     async def _load_sample(
         self, name: str, snapshot: StreamSnapshot, span: TimeRange, now_us: int, executor: StatementExecutor
@@ -129,3 +142,8 @@ class HiddenFields:
         self._samples.remove_if(lambda other: other == key)
         self._samples.put(key, sample, NAME_BYTES * (len(names) + 4))
         return sample
+
+
+def _clip(spans: Iterable[TimeRange], first_ms: int, end_ms: int) -> list[TimeRange]:
+    bounds = ((max(one.first_ms, first_ms), min(one.end_ms, end_ms)) for one in spans)
+    return [TimeRange(first_ms=first, end_ms=end) for first, end in bounds if first < end]

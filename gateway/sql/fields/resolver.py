@@ -13,8 +13,9 @@ from store.errors import InvalidQueryError
 from store.inspection.evolution_warnings import find_evolution_warnings
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
-from store.model.fields import Field
+from store.model.fields import AttributeType, Field
 from store.model.schema import Schema
+from store.query.latest_records import LatestRecords
 from store.query.planner import ScanPlan
 
 from ...history.snapshots import release_snapshots, take_snapshots
@@ -22,6 +23,8 @@ from ..binder import USER, bind_names
 from ..bindings import Binding, Candidate, Need, Reference
 from ..column_hints import find_unknown_name
 from ..execution import StatementExecutor
+from ..latest_tables import select_tables
+from ..pushdown.table_filters import TableFilters
 from ..statement import Statement
 from ..syntax_tree import fold_name
 from .decoder import RecordDecoder, add_attributes
@@ -41,6 +44,7 @@ from .uses import Use, find_uses
 
 SLOW_RECORDS_MIN: Final = 100_000
 """A statement that decodes this many records gets a warning with the command that declares its fields."""
+_AS_TEXT: Final = Use.SPELLING | Use.DOCUMENT
 
 
 class FieldResolver:
@@ -54,14 +58,13 @@ class FieldResolver:
         self._rewritten = RewrittenStatement(statement, {})
         self._sources: list[tuple[str, FieldSource]] = []
         topics = {topic for one in names.references for topic, _ in self._list_sought(one)}
-        self._searches = {
-            one: FieldSearch(RecordDecoder(node.topics.get(one), node.streams.writer_schemas)) for one in sorted(topics)
-        }
+        self._searches = {one: self._make_search(one) for one in sorted(topics)}
 
     async def resolve(
         self,
         snapshots: Mapping[str, StreamSnapshot],
         spans: Mapping[str, TimeRange],
+        filters: TableFilters,
         executor: StatementExecutor,
     ) -> Statement:
         """Find the fields in the topics' snapshots, and return the statement with them.
@@ -69,6 +72,7 @@ class FieldResolver:
         `spans` has the time ranges of the snapshots. A name that is not found stays as it is, for DuckDB to bind or
         reject. Raises: the errors of an event query.
         """
+        original = self._statement
         await executor.run(lambda _: self._find(snapshots, spans))
         # A time range may lack a field, or have no events at all.
         unsure = [*self._group_missing(), *(topic for topic, one in self._searches.items() if one.list_respelled())]
@@ -80,6 +84,8 @@ class FieldResolver:
                 release_snapshots(whole.values())
         with self.explain_errors():
             await executor.run(lambda _: self._rewrite(snapshots, spans))
+            if mixed := {one: self._make_search(one) for one in self._searches if self._list_mixed_latest(one)}:
+                await executor.run(lambda _: self._retype(mixed, select_tables(original, snapshots, filters)))
         return self._rewritten.statement
 
     def extend_schema(self, table: str, schema: Schema | None) -> Schema | None:
@@ -100,6 +106,8 @@ class FieldResolver:
         if not (fields := self.get_fields(table)):
             return scan
         source = FieldSource(scan, span, self._get_search(table).decoder, fields, may_compute=may_compute)
+        unsearched = self._get_search(table).list_unsearched()
+        source.probes = {f"exact {one.text}": Field(AttributeType.JSON, one) for one in unsearched}
         self._sources.append((self._rewritten.statement.tables[table], source))
         return source.make_plan()
 
@@ -115,11 +123,16 @@ class FieldResolver:
         warnings = [*self._iter_name_warnings()]
         for topic, search in self._searches.items():
             if fields := self._list_topic_fields(topic):
+                sources = [one for name, one in self._sources if name == topic]
+                is_latest = all(one in self._rewritten.statement.latest for one in self._list_tables(topic))
+                if is_complete and (is_latest or (not search.is_verified and any(one.is_filtered for one in sources))):
+                    search.decoder.faults.clear()  # The check of types has counted other records.
+                    for source in sources:
+                        source.count_faults()
                 warnings += iter_fault_warnings(search.decoder, fields, reported)
                 warnings += iter_spelling_warnings(search, self._list_used_names(topic))
                 changes = find_evolution_warnings(topic, add_attributes(None, fields), search.decoder.load_roots())
                 warnings += [one.warning for one in changes]
-                sources = [one for name, one in self._sources if name == topic]
                 counts = [one.decoded_count if is_complete else one.count for one in sources]
                 if max(search.searched_count, sum(counts)) >= SLOW_RECORDS_MIN:
                     warnings.append(warn_slow(search.decoder, fields))
@@ -156,7 +169,24 @@ class FieldResolver:
             if names := self._group_missing().get(topic):
                 self._searches[topic].search(snapshots[topic].scan_plan, spans[topic], names)
             if topic in self._searches:
-                self._searches[topic].prefer_exact(snapshots[topic].scan_plan, spans[topic])
+                scan = snapshots[topic].scan_plan
+                self._searches[topic].prefer_exact(scan, spans[topic], is_exhaustive=self._is_exhaustive)
+
+    def _make_search(self, topic: str) -> FieldSearch:
+        return FieldSearch(RecordDecoder(self._node.topics.get(topic), self._node.streams.writer_schemas))
+
+    def _list_mixed_latest(self, topic: str) -> list[str]:
+        """Return the fields with mixed values that the statement reads only from `__latest`, and not as text."""
+        (statement, columns), search = self._rewritten, self._searches[topic]
+        tables = [one for one in self._list_tables(topic) if one not in statement.latest]
+        names = search.mixed.keys() - {name for one in tables for name in columns[one].values()}
+        uses = {one: search.decoder.fidelities[search.found[one].field.path].use for one in names}
+        return sorted(one for one, use in uses.items() if use not in Use.CAST and not use & _AS_TEXT)
+
+    def _retype(self, searches: Mapping[str, FieldSearch], latest: Mapping[str, LatestRecords]) -> None:
+        for topic, other in searches.items():
+            names = self._list_mixed_latest(topic)
+            self._searches[topic].adopt_types(other, latest[topic].plan, names, is_exhaustive=self._is_exhaustive)
 
     def _rewrite(self, snapshots: Mapping[str, StreamSnapshot], spans: Mapping[str, TimeRange]) -> None:
         for search in self._searches.values():

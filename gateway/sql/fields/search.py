@@ -100,6 +100,7 @@ class FieldSearch:
         self.is_verified = False
         """Whether the types have been checked against every record of the time range."""
         self._load_sample: Callable[[], Sample] | None = None
+        self._may_have_exact = False
         self._null_only: dict[str, NamedField] = {}
         self._prefixes: dict[tuple[Step, ...], None] = {(): None}
 
@@ -159,11 +160,15 @@ class FieldSearch:
         """Return the names that have been found only in another case."""
         return [name for name, one in (self._null_only | self.found).items() if one.name != name]
 
-    def prefer_exact(self, scan: ScanPlan, span: TimeRange) -> None:
-        """Replace each field that has been found in another case, if the newest records have the name as it is."""
+    def list_unsearched(self) -> list[FieldPath]:
+        """Return the exact paths of the names that mean a field in another case, if older records may have them."""
+        return [path for name in self.list_respelled() for path in self._list_paths(name) if self._may_have_exact]
+
+    def prefer_exact(self, scan: ScanPlan, span: TimeRange, *, is_exhaustive: bool) -> None:
+        """Replace each field that has been found in another case, if the records have the name as it is."""
         probes = {path.text: (name, path) for name in self.list_respelled() for path in self._list_paths(name)}
         fields = {key: Field(AttributeType.JSON, path) for key, (_, path) in probes.items()}
-        readings = EdgeScan(self.decoder, scan, span, SEARCHED).read(fields)
+        readings = (edge := EdgeScan(self.decoder, scan, span, UNLIMITED if is_exhaustive else SEARCHED)).read(fields)
         for batch in map(Reading.fetch_newest_first, filter(_list_present, readings)):
             for key, column in self.decoder.decode(batch, fields).columns.items():
                 rows = range(len(batch)) if column.is_null is None else np.flatnonzero(~column.is_null).tolist()
@@ -173,6 +178,24 @@ class FieldSearch:
                     self._infer(self.decoder.make_sample([*self.decoder.iter_records(batch, rows[:HITS_MAX])]), [name])
             if not self.list_respelled():
                 break
+        self._may_have_exact = not edge.is_complete
+
+    def adopt_types(self, other: FieldSearch, scan: ScanPlan, names: Collection[str], *, is_exhaustive: bool) -> None:
+        """Infer the types of some mixed fields again from fewer records, with a search that has seen no others."""
+        other.sample(scan, ALL_TIME, names)
+        other.search(scan, ALL_TIME, {*names} - other.found.keys())
+        for name in names:
+            path = (known := self.found[name]).field.path
+            if name not in other.found or other.found[name].field.path != path:
+                has_numbers = any(one in NUMBERS for one in self.mixed[name].kinds)
+                other.found[name] = known._replace(field=Field(AttributeType.LONG, path)) if has_numbers else known
+                other.mixed.pop(name, None)
+            other.set_use(name, self.decoder.fidelities[path].use)
+        other.verify(scan, ALL_TIME, names, is_exhaustive=is_exhaustive)
+        for name in {*names} - other.mixed.keys():
+            self.found[name], path = other.found[name], other.found[name].field.path
+            self.decoder.fidelities[path] = other.decoder.fidelities[path]
+            del self.mixed[name]
 
     def accept_null_fields(self) -> None:
         """Take the fields that the records have, but only with the value null, as text."""
@@ -330,11 +353,10 @@ def list_paths(name: str, prefixes: Iterable[tuple[Step, ...]]) -> list[FieldPat
     return [one for one in dict.fromkeys(paths) if len(one.steps) <= PATH_STEPS_MAX and is_declarable(one)]
 
 
-def find_any_path(decoder: RecordDecoder, scan: ScanPlan, paths: Iterable[FieldPath]) -> FieldPath | None:
-    """Return one of these paths at which the newest records have a value."""
+def find_any_path(edge: EdgeScan, paths: Iterable[FieldPath]) -> FieldPath | None:
+    """Return one of these paths at which the records of a scan have a value."""
     fields = {one.text: Field(AttributeType.JSON, one) for one in paths}
-    readings = EdgeScan(decoder, scan, ALL_TIME, SEARCHED).read(fields)
-    return next((fields[key].path for one in readings for key in _list_present(one)), None)
+    return next((fields[key].path for one in edge.read(fields) for key in _list_present(one)), None)
 
 
 def _list_present(reading: Reading) -> list[str]:

@@ -35,9 +35,13 @@ from .edge_scan import EdgeScan, Limit
 from .extended_source import ExtendedSource, Extension, extend_plan
 from .messages import describe_misfit
 from .reader import FieldReader, Reading
+from .search import UNLIMITED
 
 if TYPE_CHECKING:
     import pyarrow as pa
+
+COUNTED_RECORDS_MAX: Final = 10_000_000
+"""In a larger range, only the selected records are counted, so that a lookup does not become a scan of the topic."""
 
 
 class MisfitError(InvalidQueryError):
@@ -57,8 +61,11 @@ class _FieldScan(Extension):
         stored = [name for name in needed if name not in source.fields and name not in EVENT_KEY_COLUMNS]
         super().__init__(stored, conditions.without(source.fields))
         self.fields: Final = {name: one for name, one in source.fields.items() if name in needed}
+        self.fields.update(source.probes if self.fields else {})
         self._source = source
         self._counts: FaultCounts = {}
+        source.scan_counts.append(self._counts)
+        source.is_filtered |= bool(self.fields and self.conditions)
 
     def make_plan(self) -> ScanPlan:
         # Without declared aggregates, the executors request no summaries.
@@ -72,6 +79,10 @@ class _FieldScan(Extension):
     def accept(self, reading: Reading) -> Reading:
         """Raises: MisfitError."""
         decoder = self._source.reader.decoder
+        for name, probe in self._source.probes.items():
+            if name in reading.cells and ((is_null := reading.columns[name].is_null) is None or not is_null.all()):
+                message = f"Only old records of topic {decoder.topic.name!r} have {probe.path.text} in that case."
+                raise MisfitError(f"{message} Limit _ts to their time, or declare the field.", can_widen=True)
         for misfit in reading.misfits:
             message = describe_misfit(decoder, self.fields[misfit.name], misfit)
             raise MisfitError(message, can_widen=misfit.wider is not None)
@@ -85,6 +96,7 @@ class FieldSource(RemoteSource):
     """The events of a snapshot in a time range, with `fields` decoded from their values.
 
     Without `may_compute`, it rejects a query that aggregates or that filters by a field, so DuckDB computes that.
+    The `probes` are fields that no record may have, because the statement reads their names in another case.
     """
 
     def __init__(
@@ -97,6 +109,9 @@ class FieldSource(RemoteSource):
         self.schema: Final = add_attributes(scan.schema, fields)
         self.reader: Final = FieldReader(decoder, scan.cache)
         self.may_compute: Final = may_compute and scan.cache is not None
+        self.probes: dict[str, Field] = {}
+        self.scan_counts: Final[list[FaultCounts]] = []
+        self.is_filtered = False
         self.decoded_count = 0
         self._span = span
 
@@ -122,6 +137,16 @@ class FieldSource(RemoteSource):
         """Decode the oldest events up to a limit. Raises: MisfitError."""
         readings = EdgeScan(self.reader.decoder, self.inner, self._span, limit, Order.TIME).read(self.fields)
         deque(map(_FieldScan(self, [*self.fields], ()).accept, readings), maxlen=0)
+
+    def count_faults(self) -> None:
+        """Count the faults of the whole time range, if a record that the statement has selected has one."""
+        decoder, counts = self.reader.decoder, FaultCounts()
+        met = [(key, one) for own in self.scan_counts for key, one in own.items() if one.count]
+        if met and self.is_filtered and self.estimate(self._span) <= COUNTED_RECORDS_MAX:
+            for reading in EdgeScan(decoder, self.inner, self._span, UNLIMITED).read(self.fields):
+                decoder.count_faults(reading.verdicts, counts)
+        for key, one in met:
+            decoder.faults[key] = max(decoder.faults.get(key, one), one, key=lambda found: found.count)
 
     def aggregate(self, query: AggregateQuery, group_bytes_max: int | None) -> pa.Table:
         self._check_declared([] if self.may_compute else [*self.fields])

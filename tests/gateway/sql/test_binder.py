@@ -128,3 +128,24 @@ async def test_the_name_of_a_member_may_contain_a_dot(tmp_path):
         await topics.run_command((await topics.sql.plan(text, (), None)).undeclared[0].command)
         assert await topics.rows(text) == [(1, 2, 3, 4, 1)]
         assert not (await topics.sql.plan(text, (), None)).undeclared
+
+
+async def test_a_name_that_only_old_records_have_never_reads_another_case(tmp_path, monkeypatch):
+    values = [{"p": 1} if at == 22 else {"P": 2, "Q": 3} for at in range(80)]
+    limit_searches(monkeypatch, SEARCHED=5, VERIFIED=5)
+    monkeypatch.setattr(hidden_names, "SEARCHED", hidden_names.SEARCHED._replace(event_count=5))
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("declared", values, schema=Schema.of({"P": "long", "Q": "long"}))
+        await topics.produce("t", values)
+        for condition in ("_ts > '2023-11-14 22:13:20.030'", "_ts < '2023-11-14 22:13:20.010'"):
+            assert await topics.rows(f"SELECT max(p) FROM declared WHERE {condition}") == [(2,)]
+        for condition in ("true", "_ts < '2023-11-14 22:13:20.030'"):
+            with pytest.raises(InvalidQueryError, match="attribute P"):
+                await topics.rows(f"SELECT max(p) FROM declared WHERE {condition}")
+        assert await topics.rows("SELECT max(q) FROM declared") == [(3,)]
+        with patch.object(hidden_names, "find_any_path", side_effect=AssertionError):
+            assert await topics.rows("SELECT max(q) FROM declared") == [(3,)]
+        for _ in range(2):
+            assert await topics.rows("SELECT max(p), max(q) FROM t") == [(1, 3)]
+            assert await topics.rows("SELECT q FROM t ORDER BY _ts LIMIT 1") == [(3,)]
+            assert await topics.rows("SELECT median(q) FROM t WHERE q > 1") == [(3,)]

@@ -230,3 +230,32 @@ async def test_expiry_before_the_first_seal_is_reported_but_an_aborted_transacti
         assert (
             await list_warnings(sql, "expired.__latest WHERE " + re.search(r"_ts >= [^.]*", warning.message)[0]) == []
         )
+
+
+async def test_a_first_split_of_aborted_transactions_is_no_expiry(tmp_path):
+    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
+        await (producer := TransactionalProducer(node.node, "p")).init()
+        topic = await node.create("t")
+        await producer.write(topic, 0, [Record(0, START_MS, b"a", b"{}")], node.clock.now_ms())
+        await producer.end(is_commit=False)
+        await produce(node, "t", 0, [(1, b"b", 1)])
+        await node.seal(topic)
+        opened = node.node.streams.get("t")
+        shard, _ = opened._topics.shard_and_chain(opened._local.topic, 0)
+        await shard.submit(RaiseLogStart(topic.topic_id.bytes, 0, 2))
+        assert await list_warnings(sql, "t.__latest") == []
+
+
+async def test_a_replaced_record_does_not_make_a_field_text(tmp_path):
+    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
+        await node.node.topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        await produce(node, "t", 0, [(0, b"a", "N/A"), (1, b"a", 9), (2, b"b", 10)])
+        for _ in range(2):
+            assert await read(sql, "SELECT sum(n), max(n), (SELECT count(*) FROM t) FROM t.__latest") == [(19, 10, 3)]
+            assert await read(sql, "SELECT count(*) FROM t.__latest WHERE n <> 'N/A'") == [(2,)]
+            assert await read(sql, "SELECT sum(n) FROM t.__latest WHERE _key = 'c'") == [(None,)]
+            assert await list_warnings(sql, "t.__latest WHERE n > 1") == []
+        await produce(node, "t", 0, [(3, b"b", "N/A")])
+        for table in ("t", "t.__latest"):
+            with pytest.raises(InvalidQueryError, match="N/A"):
+                await read(sql, f"SELECT sum(n) FROM {table}")

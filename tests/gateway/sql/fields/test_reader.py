@@ -28,12 +28,15 @@ from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.services import pause_service
 
+SCHEMA = Schema.of({"n": "long"})
 IN_RANGE = f"epoch_ms(_ts) >= {START_MS + 130} AND epoch_ms(_ts) < {START_MS + 470}"
 # Each statement has the condition on the records whose dropped values it must count.
 STATEMENTS = {
     "SELECT word, count(*), sum(geo.x), max(n) FROM t WHERE n <> 3 OR geo.x > 8 GROUP BY 1 ORDER BY 1": "true",
     f"SELECT n, geo.x FROM t WHERE word = 'w1' AND {IN_RANGE} ORDER BY _ts, _partition, _offset": IN_RANGE,
     "SELECT median(geo.x), count(rare) FROM t WHERE (word LIKE '%2' OR _key = 'k1') AND _partition < 9": "true",
+    "SELECT sum(geo.x) FROM t WHERE n > 3": "true",
+    f"SELECT median(geo.x) FROM t WHERE _key IN ('k1', 'k2', 'k3', 'k4') AND {IN_RANGE}": IN_RANGE,
     "SELECT n, _key FROM t WHERE geo.x > 9 AND n > 4 ORDER BY _ts DESC, _partition DESC, _offset DESC LIMIT 7": None,
 }
 
@@ -83,7 +86,7 @@ async def check(topics: Topics, rows: list[dict], plain: duckdb.DuckDBPyConnecti
     return warnings
 
 
-@pytest.mark.parametrize("schema", [None, Schema.of({"n": "long"})], ids=["plain", "stream"])
+@pytest.mark.parametrize("schema", [None, SCHEMA, SCHEMA.indexed_by(["n"])], ids=["plain", "stream", "indexed"])
 async def test_cached_fields_give_duckdbs_results_and_exact_counts(tmp_path, monkeypatch, work, schema):
     rows, plain, codecs = [], duckdb.connect(), cycle(Compression)
     monkeypatch.setattr(partitions, "encode_batch", lambda *a, **k: encode_batch(*a, **k, compression=next(codecs)))
