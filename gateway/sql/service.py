@@ -52,7 +52,7 @@ from .fields.hidden_names import HiddenFields
 from .fields.resolver import FieldResolver
 from .fields.source import MisfitError, get_filtered_plan
 from .information_schema import build_listing, list_readable_topics
-from .latest_tables import find_latest_warnings, open_latest_tables
+from .latest_tables import find_latest_warnings, open_latest_tables, select_tables
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_view_queries
@@ -369,7 +369,8 @@ class SqlService:
         fields = None
         if binding.references:
             fields = FieldResolver(self._node, statement, binding, is_exhaustive=is_exhaustive)
-            statement = await fields.resolve(snapshots, spans, filters, executor)
+            select = partial(select_tables, statement, snapshots, filters)
+            statement = await fields.resolve(snapshots, spans, select, executor)
         if snapshots:
             schemas = {name: snapshots[one].scan_plan.schema for name, one in statement.tables.items() if one in spans}
         if fields is not None:

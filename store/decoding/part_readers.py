@@ -92,7 +92,8 @@ class DocumentReader:
         self._writers = {} if writers is None else writers
         self._part = fields[0].path.part
         self._registered = registered
-        self._json = JsonFieldReader(fields)
+        # JSON needs a step. Only the reader of a parent may have none, and it gets only binary records.
+        self._json = JsonFieldReader([one if one.path.steps else replace(one, path=FieldPath((0,))) for one in fields])
         self._contents: ContentReader | None = None
         self._decodings: dict[tuple[ValueReader, str, bool], _Decoding] = {}
         self._unwrapped = {

@@ -23,8 +23,6 @@ from ..binder import USER, bind_names
 from ..bindings import Binding, Candidate, Need, Reference
 from ..column_hints import find_unknown_name
 from ..execution import StatementExecutor
-from ..latest_tables import select_tables
-from ..pushdown.table_filters import TableFilters
 from ..statement import Statement
 from ..syntax_tree import fold_name
 from .decoder import RecordDecoder, add_attributes
@@ -64,7 +62,7 @@ class FieldResolver:
         self,
         snapshots: Mapping[str, StreamSnapshot],
         spans: Mapping[str, TimeRange],
-        filters: TableFilters,
+        select_latest: Callable[[], Mapping[str, LatestRecords]],
         executor: StatementExecutor,
     ) -> Statement:
         """Find the fields in the topics' snapshots, and return the statement with them.
@@ -72,7 +70,6 @@ class FieldResolver:
         `spans` has the time ranges of the snapshots. A name that is not found stays as it is, for DuckDB to bind or
         reject. Raises: the errors of an event query.
         """
-        original = self._statement
         await executor.run(lambda _: self._find(snapshots, spans))
         # A time range may lack a field, or have no events at all.
         unsure = [*self._group_missing(), *(topic for topic, one in self._searches.items() if one.list_respelled())]
@@ -85,7 +82,7 @@ class FieldResolver:
         with self.explain_errors():
             await executor.run(lambda _: self._rewrite(snapshots, spans))
             if mixed := {one: self._make_search(one) for one in self._searches if self._list_mixed_latest(one)}:
-                await executor.run(lambda _: self._retype(mixed, select_tables(original, snapshots, filters)))
+                await executor.run(lambda _: self._retype(mixed, select_latest()))
         return self._rewritten.statement
 
     def extend_schema(self, table: str, schema: Schema | None) -> Schema | None:
