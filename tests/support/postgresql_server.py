@@ -25,7 +25,7 @@ def run_postgresql():
     with tempfile.TemporaryDirectory() as folder:
         if user:
             shutil.chown(folder, user)
-        initialize = [programs / "initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync", folder]
+        initialize = [programs / "initdb", "-U", "postgres", "-A", "trust", "--locale=C.UTF-8", "--no-sync", folder]
         subprocess.run(initialize, check=True, user=user, cwd=folder)
         serve = [programs / "postgres", "-D", folder, "-k", folder, *client[:4], "-c", "wal_level=logical"]
         with subprocess.Popen(serve, user=user, cwd=folder) as server:
