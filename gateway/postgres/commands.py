@@ -25,7 +25,7 @@ _SETTING_PHRASES: Final = {
     "names": "client_encoding",
     "schema": "search_path",
     "transaction isolation level": "transaction_isolation",
-    "session authorization": "session_authorization",
+    **dict.fromkeys(("session authorization", "authorization"), "session_authorization"),
 }
 
 
@@ -187,13 +187,19 @@ def _parse_set(words: _Words) -> Command:
         is_local = scope == "transaction"
         name = "transaction_read_only" if is_local else "default_transaction_read_only"
         return Command(Verb.SET, name, "on" if is_read_only else "off", is_local=is_local)
-    if words.accept("role", "session authorization"):
-        raise PostgresError(SqlState.NOT_SUPPORTED, "A session cannot change its user. Connect as the other user.")
     is_local = words.accept("session", "local") == "local"
     name = words.read_setting()
     words.accept("to", "=")
     if words.accept("default", "local"):
         return Command(Verb.SET, name, is_local=is_local)
+    if name == "timezone" and words.accept("interval"):
+        if (found := re.fullmatch(r"([-+]?)([0-9:]+)(?: hours?)?", words.read_word())) is None:
+            raise PostgresError(SqlState.INVALID_VALUE, "Write the offset as INTERVAL '+02:00' HOUR TO MINUTE.")
+        words.accept("hour to minute", "hour")
+        east, west = "-+" if found[1] == "-" else "+-"
+        return Command(
+            Verb.SET, name, "<{0}{2}>{1}{2}".format(east, west, found[2].removesuffix(":00")), is_local=is_local
+        )
     values = [words.read_word()]
     while words.accept(","):
         values.append(words.read_word())

@@ -83,6 +83,7 @@ class PostgresConnection:
             on_error=self._audit_error,
             stall_s=services.settings.stall_s,
             is_strict=services.settings.is_strict,
+            dialect=services.settings.dialect,
         )
 
     async def serve(self, process_id: int) -> None:

@@ -223,7 +223,8 @@ class PortalExecutor:
         """Run a command that returns no rows, and return its tag."""
         match command.verb:
             case Verb.SET | Verb.RESET if command.name is not None:
-                self._state.set_value(command.name, command.value, is_local=command.is_local)
+                if notice := self._state.set_value(command.name, command.value, is_local=command.is_local):
+                    await self.warn(SqlState.WARNING, notice)
             case Verb.RESET:
                 self._state.reset_values()
             case Verb.DISCARD:

@@ -42,12 +42,13 @@ class Session:
         on_error: Callable[[Exception], None] = lambda _: None,
         stall_s: float = 60.0,
         is_strict: bool = False,
+        dialect: str = "duckdb",
     ) -> None:
         self._startup = startup
         self._on_error = on_error
         self._stall_s = stall_s
         self._send = send
-        self._state = SessionState(startup.get("user", ""), is_strict=is_strict)
+        self._state = SessionState(startup.get("user", ""), is_strict=is_strict, dialect=dialect)
         self._statements = PreparedStatements()
         self._portals = Portals()
         self._executor = PortalExecutor(

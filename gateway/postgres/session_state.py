@@ -8,7 +8,10 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from ..sql.postgres.dialect import DEFAULT_SETTINGS, SCHEMA, PostgresDialect
+from store.errors import InvalidQueryError
+
+from ..sql.postgres.dialect import DEFAULT_SETTINGS, DIALECT, SCHEMA, PostgresDialect
+from ..sql.postgres.zones import spell_setting
 from ..strict_mode import REJECTION
 from .commands import check_isolation
 from .errors import PostgresError, SqlState
@@ -21,28 +24,44 @@ REPORTED: Final = (
 )
 """The settings that are sent as ParameterStatus."""
 STRICT: Final = "timesplit.strict"
-_DEFAULTS: Final = {STRICT: "off", "idle_in_transaction_session_timeout": "0", "lock_timeout": "0", **DEFAULT_SETTINGS}
+SETTINGS_MAX: Final = 256
+_HARMLESS: Final = {
+    "check_function_bodies": "on", "default_transaction_deferrable": "off", "effective_cache_size": "4GB",
+    "enable_seqscan": "on", "escape_string_warning": "on", "lc_messages": "C", "max_parallel_workers_per_gather": "2",
+    "plan_cache_mode": "auto", "row_security": "on", "ssl_renegotiation_limit": "0", "synchronize_seqscans": "on",
+    "synchronous_commit": "on", "temp_buffers": "8MB", "work_mem": "4MB", "xmloption": "content",
+}  # fmt: skip
+"""Settings that cannot change a result, and so take any value."""
+_HARMLESS_FAMILIES: Final = re.compile(
+    r"(enable|geqo|jit|log|track|tcp|m(ax|in)_parallel)_\w+|geqo|default_(table|statistics)\w+|constraint_exclusion"
+    r"|\w+_(cost|collapse_limit|work_mem|tuple_fraction)|(?!timesplit\.)\w+\.[\w.]+"
+)
+"""Further such settings, including an application's own. They exist once they are set."""
+_TIMEOUTS: Final = ("statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout")
+_FIXED: Final = {"idle_session_timeout": "0", "in_hot_standby": "off", "role": "none", "transaction_timeout": "0"}
+_DEFAULTS: Final = {STRICT: "off", **dict.fromkeys(_TIMEOUTS, "0"), **_HARMLESS, **_FIXED, **DEFAULT_SETTINGS}
 _ZONE: Final = _DEFAULTS["TimeZone"]
-_NAMES: Final = {name.lower(): name for name in _DEFAULTS}
+_NAMES: Final = {name.lower(): name for name in _DEFAULTS} | {f"timesplit.{DIALECT}": DIALECT}
 _TRUE: Final = ("on", "1", "t", "tr", "tru", "true", "y", "ye", "yes")
 _BOOLEAN: Final = "|".join((*_TRUE, "off?|0|fa?|fals?|false|no?"))
 _DURATION: Final = r"([0-9]{1,10}) ?(ms|s|min|h|d)?"
 _OPTION: Final = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
 _UNITS_S: Final = {"ms": 0.001, "s": 1, "min": 60, "h": 3_600, "d": 86_400}
 _VARIABLE: Final = {
-    "application_name": "(?s).*",
+    **dict.fromkeys(("application_name", *_HARMLESS), "(?s).*"),
+    DIALECT: "duckdb|postgresql",
     "client_min_messages": "debug[1-5]?|log|info|notice|warning|error",
     "extra_float_digits": "[123]",
     "search_path": rf'(.*, *)?"?{SCHEMA}"?( *,.*)?',
     **dict.fromkeys(("default_transaction_read_only", "transaction_read_only", "jit", STRICT), _BOOLEAN),
-    **dict.fromkeys(("statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout"), _DURATION),
+    **dict.fromkeys(_TIMEOUTS, _DURATION),
 }
 """The settings that can change, with the values under which the listener behaves as PostgreSQL would."""
 _SPELLINGS: Final = {
     "client_encoding": "'?(utf-?8|unicode)'?",
     "DateStyle": "iso(, *(mdy|us))?",
     "standard_conforming_strings": "on|true|yes|1",
-    "TimeZone": r"(etc/)?(utc|gmt|uct|universal|zulu|z)|(utc|gmt)?[-+]?00?(:00)?",
+    **dict.fromkeys(("lc_monetary", "lc_numeric", "lc_time"), r"posix|c(\.utf-?8)?"),
 }
 """The ways to write the only value of a setting."""
 
@@ -60,11 +79,12 @@ class SessionState:
     They have the time zone that the client requested, whereas `settings` has the one in effect.
     """
 
-    def __init__(self, user: str, *, is_strict: bool = False) -> None:
+    def __init__(self, user: str, *, is_strict: bool = False, dialect: str = "duckdb") -> None:
         self.is_failed = False
         self.process_id = 0
         self._user = user
-        self._initial: Mapping[str, str] = {**_DEFAULTS, STRICT: "on"} if is_strict else _DEFAULTS
+        own = {STRICT: "on" if is_strict else "off", DIALECT: dialect, "session_authorization": user}
+        self._initial: Mapping[str, str] = {**_DEFAULTS, **own}
         self._committed = self._values = self._initial
         self._local_values: Mapping[str, str] = {}
         self._savepoints: list[_Savepoint] = []
@@ -80,9 +100,8 @@ class SessionState:
 
     @property
     def settings(self) -> Mapping[str, str]:
-        if self._local_values or self._values["TimeZone"] != _ZONE:
-            return {**self._values, **self._local_values, "TimeZone": _ZONE}
-        return self._values
+        values = {**self._values, **self._local_values} if self._local_values else self._values
+        return {**values, "TimeZone": _ZONE} if values["TimeZone"] != _ZONE and values[DIALECT] == "duckdb" else values
 
     @property
     def dialect(self) -> PostgresDialect:
@@ -97,13 +116,16 @@ class SessionState:
 
     def check_time_zone(self) -> None:
         """Raise PostgresError if a strict client expects its days to begin in another time zone."""
-        zone = self._local_values.get("TimeZone", self._values["TimeZone"])
-        if zone != _ZONE and self.is_on(STRICT):
-            raise PostgresError(
-                SqlState.DATA_EXCEPTION,
-                f"{REJECTION} The connection requested the time zone {zone[:100]!r}, but statements run"
-                " in UTC. Connect with UTC or send SET TIME ZONE 'UTC', and convert times with AT TIME ZONE.",
-            )
+        if self.is_on(STRICT) and (notice := self._find_zone_notice()):
+            raise PostgresError(SqlState.DATA_EXCEPTION, f"{REJECTION} {notice}")
+
+    def _find_zone_notice(self) -> str | None:
+        if (zone := self._local_values.get("TimeZone", self._values["TimeZone"])) == self.settings["TimeZone"]:
+            return None
+        return (
+            f"The connection requested the time zone {zone[:100]!r}, but the dialect duckdb runs in UTC. Send"
+            f" SET {DIALECT} = postgresql, or send SET TIME ZONE 'UTC' and convert times with AT TIME ZONE."
+        )
 
     def get_duration_s(self, name: str) -> float | None:
         """Return the value of a timeout, or None if it is off."""
@@ -117,7 +139,7 @@ class SessionState:
         options = _OPTION.findall(startup.get("options", ""))
         given = {name.replace("-", "_"): re.sub(r"\\(.)", r"\1", value) for name, value in options} | {**startup}
         notices: list[str] = []
-        for name, value in given.items():
+        for name, value in sorted(given.items(), key=lambda one: self.find_name(one[0]) != DIALECT):
             if name in {"user", "database", "options"}:
                 continue
             try:
@@ -127,26 +149,36 @@ class SessionState:
                 if name.lower() not in {"timezone", "client_encoding", "datestyle"}:
                     raise
                 if name.lower() == "timezone" and value:
+                    if self.dialect.is_postgresql:
+                        raise
                     self._values = {**self._values, "TimeZone": value}
-                if value.upper() != "SQL_ASCII":
+                elif value.upper() != "SQL_ASCII":
                     notices.append(str(error))
         self._initial = self._committed = self._values
-        return notices
+        return [*filter(None, [*notices, self._find_zone_notice()])]
 
     def find_name(self, name: str) -> str | None:
         """Return the usual spelling of a setting's name, or None if there is no such setting."""
-        return _NAMES.get(name.lower())
+        return _NAMES.get(name := name.lower(), name if name in self.settings else None)
 
-    def set_value(self, name: str, value: str | None, *, is_local: bool = False) -> None:
-        """Change a setting. None stands for its value at the start of the session. Raises: PostgresError."""
-        if (known := self.find_name(name)) is None:
+    def set_value(self, name: str, value: str | None, *, is_local: bool = False) -> str | None:
+        """Change a setting, and return any notice. None stands for its initial value. Raises: PostgresError."""
+        known = self.find_name(name) or name.lower()
+        if known not in self.settings and (len(name) > VALUE_CHARACTERS_MAX or not _HARMLESS_FAMILIES.fullmatch(known)):
             raise PostgresError(SqlState.UNKNOWN_SETTING, f"There is no setting {name!r}. SHOW ALL lists the settings.")
-        value = self._initial[known] if value is None else _check_value(known, value)
+        if len({known, *self.settings}) > SETTINGS_MAX:
+            raise PostgresError(SqlState.LIMIT_EXCEEDED, f"A session can have {SETTINGS_MAX} settings. Send RESET ALL.")
+        if known in {"role", "session_authorization"}:
+            if value in {None, self._user, self._initial[known]}:
+                return None
+            raise PostgresError(SqlState.NOT_SUPPORTED, "A session cannot change its user. Connect as the other user.")
+        value = self._initial.get(known, "") if value is None else _check_value(known, value)
         if not is_local:
             self._values = {**self._values, known: value}
             self._local_values = {one: other for one, other in self._local_values.items() if one != known}
         else:
             self._local_values = {**self._local_values, known: value}
+        return self._find_zone_notice() if known in {"TimeZone", DIALECT} else None
 
     def reset_values(self) -> None:
         self._values, self._local_values = self._initial, {}
@@ -203,20 +235,23 @@ class SessionState:
 
 def _check_value(name: str, value: str) -> str:
     """Return the value to store for a setting. Raises: PostgresError."""
-    default = _DEFAULTS[name]
+    default = _DEFAULTS.get(name, "")
+    if name == "TimeZone":
+        try:
+            return spell_setting(value[:VALUE_CHARACTERS_MAX])
+        except InvalidQueryError as error:
+            raise PostgresError(SqlState.INVALID_VALUE, str(error)) from error
     if name.endswith("transaction_isolation"):
         check_isolation(value)
         return default
-    if name in _VARIABLE:
-        if len(value) <= VALUE_CHARACTERS_MAX and re.fullmatch(_VARIABLE[name], value, re.IGNORECASE):
-            return value if name != STRICT else "on" if value.lower() in _TRUE else "off"
+    if name in _VARIABLE or name not in _DEFAULTS:
+        if len(value) <= VALUE_CHARACTERS_MAX and re.fullmatch(_VARIABLE.get(name, "(?s).*"), value, re.IGNORECASE):
+            return {STRICT: "on" if value.lower() in _TRUE else "off", DIALECT: value.lower()}.get(name, value)
         raise PostgresError(
             SqlState.INVALID_VALUE,
-            f"The value {value[:100]!r} is not supported for {name}. Its default is {default!r}.",
+            f"The value {value[:100]!r} is not supported for {name}. Its default is {default!r}."
+            + (" The other dialect is 'postgresql'." if name == DIALECT else ""),
         )
     if re.fullmatch(_SPELLINGS.get(name, re.escape(default)), value, re.IGNORECASE):
         return default
-    advice = " Convert times with AT TIME ZONE." if name == "TimeZone" else ""
-    raise PostgresError(
-        SqlState.NOT_SUPPORTED, f"{name} is always {default!r}, and cannot be set to {value[:100]!r}.{advice}"
-    )
+    raise PostgresError(SqlState.NOT_SUPPORTED, f"{name} is always {default!r}, and cannot be set to {value[:100]!r}.")

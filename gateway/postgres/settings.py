@@ -25,3 +25,4 @@ class PostgresSettings:
     idle_s: float = 600.0
     close_s: float = 3.0
     is_strict: bool = False
+    dialect: str = "duckdb"

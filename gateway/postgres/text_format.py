@@ -1,4 +1,4 @@
-"""PostgreSQL's text format of scalar columns, with `DateStyle=ISO`, `IntervalStyle=postgres` and `TimeZone=UTC`.
+"""PostgreSQL's text format of scalar columns, with `DateStyle=ISO` and `IntervalStyle=postgres`.
 
 Arrow formats whole columns. Python then replaces the few values that PostgreSQL writes differently.
 """
@@ -12,7 +12,7 @@ from __future__ import annotations
 import binascii
 import math
 from collections.abc import Callable, Mapping
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from functools import partial
 from typing import Final, cast
@@ -25,6 +25,7 @@ import pyarrow.compute as pc
 from ..python_values import ERA_DAYS, ERA_YEARS, INFINITE, column_to_list, to_json_value
 from ..sql.infinite_times import INFINITE_US
 from ..sql.postgres import types
+from ..sql.postgres.zones import format_offset
 from .cells import (
     Cells,
     Column,
@@ -135,6 +136,30 @@ def _format_timestamps(column: Column, *, zone: str) -> Cells:
     if zone:  # Replacing a slice beyond the end appends, three times as fast as `concatenate`.
         cells = pc.binary_replace_slice(cells, _BEYOND_END, _BEYOND_END, zone)
     return replace_cells(cells, is_unusual, column.view(pa.int64()), partial(format_timestamp, zone=zone))
+
+
+def format_local_timestamps(column: Column, zone: tzinfo) -> Cells:
+    """Format zoned times. The zone's offset is found for each day, and for single times only if it changes that day."""
+    counts = get_numbers(column, "i8")
+    days, positions = np.unique(counts // DAY_US, return_inverse=True)
+    ends_s = np.array([[_find_offset_s(one * DAY_US, zone) for one in (day, day + 1)] for day in days.tolist()])
+    is_usual = (ends_s[:, 0] == ends_s[:, 1]) & (days > _FIRST_DAY) & (days < _END_DAY - 1)
+    shifts = pa.array(ends_s[positions, 0] * is_usual[positions], pa.duration("s"))
+    suffixes = pa.array(map(format_offset, ends_s[:, 0].tolist()), pa.binary()).take(positions)
+
+    def format_one(us: int) -> bytes:
+        offset_s = 0 if abs(us) == INFINITE_US else _find_offset_s(us, zone)
+        return format_timestamp(us + offset_s * 1_000_000, zone=format_offset(offset_s))
+
+    cells = concatenate(_trim_fractions(pc.add(column, shifts)), suffixes)
+    return replace_cells(cells, ~is_usual[positions], column.view(pa.int64()), format_one)
+
+
+def _find_offset_s(us: int, zone: tzinfo) -> int:
+    """Before Python's years a zone has its first offset, and after them its rules repeat with the calendar."""
+    era_us, us = ERA_DAYS * DAY_US, max(us, (_FIRST_DAY + 1) * DAY_US)
+    local = datetime.fromtimestamp(min(us, era_us + us % era_us) // 1_000_000, UTC).astimezone(zone)
+    return int((local.utcoffset() or timedelta()).total_seconds())
 
 
 def format_timestamp(us: int, *, zone: str) -> bytes:

@@ -6,7 +6,7 @@ This needs no round trip to the SQL worker. The functions return None for any ex
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
 from store.model.events import ALL_TIME, TimeRange
@@ -56,6 +56,7 @@ class StatementInputs:
     now_us: int | None
     parameters: Mapping[str, object] = field(default_factory=dict[str, object])
     literals: Mapping[int, str] = field(default_factory=dict[int, str])
+    zone: tzinfo = UTC
 
     def read_literal(self, constant: Json) -> tuple[str, str]:
         """Return the kind and the text of a literal, or empty strings for any other expression."""

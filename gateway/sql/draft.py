@@ -23,6 +23,7 @@ from .fields.resolver import FieldResolver
 from .fields.uses import list_stored
 from .match_recognize_table import PlannedMatch
 from .parser import SqlParser
+from .postgres.dialect import PostgresDialect
 from .process import SqlConnection
 from .pushdown.rewriting import Pushdown
 from .quoting import quote_name
@@ -60,6 +61,7 @@ class Draft:
     parser: SqlParser
     current_binding: Binding | None
     """None after a change of the tree."""
+    dialect: PostgresDialect | None = None
     scans: Mapping[str, ScanPlan] = field(default_factory=dict[str, ScanPlan])
     """The topics' events, if the statement is run."""
     may_push_down: bool = False
@@ -69,6 +71,10 @@ class Draft:
     orders_quoted_numbers: bool = False
     topic_binding: Binding = field(default_factory=Binding)
     """The last binding before push-down replaces topics, if the statement orders quoted numbers."""
+
+    @property
+    def is_postgresql(self) -> bool:
+        return self.dialect is not None and self.dialect.is_postgresql
 
     @property
     def tree(self) -> Json:

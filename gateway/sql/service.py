@@ -105,7 +105,7 @@ class SqlService:
         self._pool = pool or HistoryWorkerPool(HistorySettings())
         self._parser = SqlParser()
         self._plans = PlanCache()
-        self._postgres_plans = PlanCache()
+        self._postgres_plans = {is_postgresql: PlanCache() for is_postgresql in (False, True)}
         self._hidden = HiddenFields(node)
         self._sandboxes = Sandboxes(node)
         self._turns = Turns(engine.settings.statements_max)
@@ -257,7 +257,8 @@ class SqlService:
         if dialect is None:
             return self._plans
         # A cached plan would take another statement's literals as they are, although the dialect rewrites these.
-        return self._postgres_plans if text.isascii() and "\\" not in text and "'{" not in text else None
+        plans = self._postgres_plans[dialect.is_postgresql]
+        return plans if text.isascii() and "\\" not in text and "'{" not in text else None
 
     def _is_current(self, requester: Requester | None, dialect: PostgresDialect | None, plan: DirectPlan) -> bool:
         """Return whether a cached plan reads the topic that its table name means to this requester now."""
@@ -395,6 +396,7 @@ class SqlService:
             connection=executor.connection,
             parser=self._parser,
             current_binding=binding,
+            dialect=analyzed.dialect,
             warnings=await self._check_hidden(hidden, snapshots, spans, request),
         )
         if purpose is Purpose.RUN and not statement.explain_prefix and draft.has_quoted_numbers():

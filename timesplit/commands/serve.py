@@ -15,7 +15,7 @@ from .help_sections import write_sections
 
 # All other options are listed after these, as advanced settings.
 SECTIONS = {
-    "Common settings": ("data", "kafka", "http", "postgres", "advertise", "workers"),
+    "Common settings": ("data", "kafka", "http", "postgres", "postgres_dialect", "advertise", "workers"),
     "Cluster settings": ("node_id", "peer", "members", "join"),
     "Options": ("config", "is_print", "help"),
 }
@@ -38,6 +38,7 @@ class _ServeCommand(click.Command):
 @click.option("--kafka", help="HOST:PORT of the Kafka listener (default 127.0.0.1:9092).")
 @click.option("--http", help="HOST:PORT of the HTTP listener (default 127.0.0.1:8080).")
 @click.option("--postgres", help="HOST:PORT of the PostgreSQL listener (default: none).")
+@click.option("--postgres-dialect", help="postgresql for PostgreSQL's results on that listener, or duckdb (default).")
 @click.option("--advertise", help="HOST or HOST:PORT to advertise to clients.")
 @click.option("--workers", metavar="N", help="Number of nodes to start on this machine, or auto for one per core.")
 @click.option("--node-id", type=int, help="Id of this node (default 1).")

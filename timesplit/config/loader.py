@@ -222,6 +222,8 @@ def _check_listeners(settings: Settings) -> None:
         parse_address(settings.postgres, "postgres")
     if (typing := settings.flight_parameter_types) not in {"inferred", "typed", "text"}:
         raise SettingsError(f"flight_parameter_types must be inferred, typed or text, not {typing!r}.")
+    if settings.postgres_dialect not in {"duckdb", "postgresql"}:
+        raise SettingsError(f"postgres_dialect must be postgresql or duckdb, not {settings.postgres_dialect!r}.")
     if settings.flight_tls and not settings.tls_certificate:
         raise SettingsError("flight_tls requires tls_certificate.")
     if settings.postgres_tls and not settings.tls_certificate:

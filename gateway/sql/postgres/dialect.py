@@ -2,12 +2,16 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from datetime import UTC, tzinfo
 from typing import Final
+
+from .zones import parse_zone
 
 DATABASE: Final = "timesplit"
 SCHEMA: Final = "public"
 SERVER_VERSION: Final = "14.0"
 """Clients choose their catalog queries by this version."""
+DIALECT: Final = "postgres_dialect"
 DEFAULT_SETTINGS: Final[Mapping[str, str]] = {
     "application_name": "",
     "bytea_output": "hex",
@@ -21,8 +25,10 @@ DEFAULT_SETTINGS: Final[Mapping[str, str]] = {
     "IntervalStyle": "postgres",
     "is_superuser": "off",
     "jit": "off",
+    **dict.fromkeys(("lc_collate", "lc_ctype", "lc_monetary", "lc_numeric", "lc_time"), "C.UTF-8"),
     "max_identifier_length": "255",
     "max_index_keys": "32",
+    DIALECT: "duckdb",
     "search_path": '"$user", public',
     "server_encoding": "UTF8",
     "server_version": SERVER_VERSION,
@@ -46,6 +52,15 @@ class PostgresDialect:
     user: str
     settings: Mapping[str, str] = field(default_factory=dict[str, str])
     process_id: int = 0
+
+    @property
+    def is_postgresql(self) -> bool:
+        """Whether valid PostgreSQL must give PostgreSQL's result or an error."""
+        return self.settings.get(DIALECT) == "postgresql"
+
+    @property
+    def zone(self) -> tzinfo:
+        return UTC if (name := self.settings.get("TimeZone", "UTC")) == "UTC" else parse_zone(name, is_setting=True)
 
     def list_settings(self) -> dict[str, str]:
         """Return all settings by name."""

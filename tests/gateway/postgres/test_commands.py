@@ -58,7 +58,6 @@ def test_commands_are_parsed(text, command):
     [
         ("BEGIN ISOLATION LEVEL SERIALIZABLE", "0A000"),
         ("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ", "0A000"),
-        ("SET ROLE admin", "0A000"),
         ("FETCH BACKWARD 1 FROM c", "0A000"),
         ("FETCH 0 FROM c", "0A000"),
         ("COPY (SELECT * FROM t) TO STDOUT", "0A000"),

@@ -93,8 +93,9 @@ async def test_psycopg_runs_the_same_sql_as_the_other_listeners(tmp_path):
             ("SELECT nothing()", "42000", "nothing"),
             ("INSERT INTO t VALUES (1)", "25006", "timesplit load"),
             ("WITH one AS (SELECT 1) DELETE FROM t", "25006", "timesplit load"),
-            ("SET TIME ZONE 'Asia/Tokyo'", "0A000", "UTC"),
-            ("SET work_mem = '1GB'", "42704", "work_mem"),
+            ("SET TIME ZONE 'Asia/Nowhere'", "22023", "Nowhere"),
+            ("SET ROLE admin", "0A000", "user"),
+            ("SET array_nulls = off", "42704", "array_nulls"),
             ("SELECT 1;" * 2000, "54000", "1024"),
         ):
             error = await read_error(query(text))
