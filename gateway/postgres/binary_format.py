@@ -77,6 +77,7 @@ PACKERS: Final[Mapping[int, Callable[[Column], Cells]]] = {
     types.NUMERIC.oid: lambda column: encode_each(FORMATTERS[types.NUMERIC.oid](column), pack_numeric),
     types.DATE.oid: partial(_pack_times, epoch=EPOCH_DAYS),
     **{one.oid: partial(_pack_times, epoch=EPOCH_DAYS * DAY_US) for one in (types.TIMESTAMP, types.TIMESTAMPTZ)},
+    types.UUID.oid: partial(encode_each, encode=lambda text: bytes.fromhex(text.replace("-", ""))),
     types.INTERVAL.oid: _pack_intervals,
 }
 """The encoder of each type, for a column that `cast_column` has returned."""

@@ -40,7 +40,7 @@ def cast_column(column: Column, actual: PgType, described: PgType) -> Column:
 
     Raises: ValueError if a value does not fit. Only nanoseconds are dropped, because PostgreSQL has none.
     """
-    if described is types.JSON:
+    if described is types.JSON or (described is types.UUID and actual is types.TEXT):
         return column
     if described in _TIMESTAMPS and (actual in _TIMESTAMPS or actual is types.DATE):
         return _to_microseconds(column)

@@ -49,7 +49,12 @@ class Column(NamedTuple):
 
 
 def list_columns(schema: pa.Schema) -> list[Column]:
-    return [Column(name, types.from_arrow(kind)) for name, kind in zip(schema.names, schema.types, strict=True)]
+    return [
+        Column(label[b"name"].decode(), types.BY_NAME.get(label[b"type"].decode()) or types.from_arrow(one.type))
+        if (label := one.metadata) and b"name" in label
+        else Column(one.name, types.from_arrow(one.type))
+        for one in schema
+    ]
 
 
 @dataclass(slots=True)

@@ -185,6 +185,8 @@ def _format_interval(interval: tuple[int, int, int]) -> bytes:
 
 def _format_json(column: Column) -> Cells:
     """Format values as the HTTP API does, except that infinity and NaN are strings, as in PostgreSQL's `to_json`."""
+    if types.from_arrow(column.type) is types.TEXT:
+        return _format_plainly(column)
     values = column_to_list(column)
     if any(name in str(column.type) for name in ("float", "double")):
         values = map(_name_non_finite, values)
@@ -204,7 +206,7 @@ def _name_non_finite(value: object) -> object:
 FORMATTERS: Final[Mapping[int, Callable[[Column], Cells]]] = {
     types.BOOL.oid: _format_booleans,
     types.BYTEA.oid: _format_bytes,
-    **{one.oid: _format_plainly for one in (types.INT2, types.INT4, types.INT8, types.OID, types.TEXT)},
+    **{one.oid: _format_plainly for one in (types.INT2, types.INT4, types.INT8, types.OID, types.TEXT, types.UUID)},
     types.FLOAT4.oid: partial(_format_floats, plain_digits=6),
     types.FLOAT8.oid: partial(_format_floats, plain_digits=15),
     types.NUMERIC.oid: _format_numerics,

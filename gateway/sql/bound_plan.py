@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 SERIALIZE_PLAN: Final = "SELECT json_serialize_plan(?, skip_default := true, skip_empty := true, skip_null := true)"
 _MARK: Final = "~type "
-_VALUE_TYPES: Final = {
+VALUE_TYPES: Final = {
     bool: "BOOLEAN", int: "INTEGER", float: "DOUBLE", Decimal: "DOUBLE", bytes: "BLOB", datetime: "TIMESTAMP",
     date: "DATE", timedelta: "INTERVAL",
 }  # fmt: skip
@@ -76,7 +76,7 @@ def build_probe(tree: Json, marks: Mapping[int, str], casts: Mapping[int, str], 
         node = {name: copy(one) for name, one in original.items()}
         if node.get("class") == "PARAMETER":
             given = values.get(get_text(node, "identifier"))
-            kind = next((name for one, name in _VALUE_TYPES.items() if isinstance(given, one)), None)
+            kind = next((name for one, name in VALUE_TYPES.items() if isinstance(given, one)), None)
             node = make_string(given) if isinstance(given, str) else make_cast(node, kind) if kind else NULL
         if id(original) in marks:
             node = make_case(make_string(marks[id(original)]), node, NULL)

@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING, Final
 from store.errors import DamagedPackError, DamagedRunError
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.queries import RECORD_COLUMNS
-from store.model.schema import Schema
+from store.model.schema import AttributeType, Schema
 from store.query.planner import PlanCounts, ScanPlan
 
 from .bindings import Binding
 from .plan_cache import DirectPlan
 from .pushdown.binding import BoundSelect
 from .pushdown.clocks import apply_event_time
-from .pushdown.plans import SelectPlan
+from .pushdown.plans import Aggregation, SelectPlan
 from .pushdown.results import build_layout, finish_rows, query_store
-from .result_schema import list_parameters
+from .result_schema import label_schema, list_parameters
 from .statement import Path, Statement
 from .syntax_tree import Json
 from .tables import deduplicate_names
@@ -49,6 +49,15 @@ def build_direct_plan(
     names = deduplicate_names([name if isinstance(name, str) else format_expression(name) for name in output.names])
     attributes = () if topic_schema is None else topic_schema.attributes
     layout = build_layout(select)
+    schema = pa.schema(zip(names, [layout.types[at] for at in layout.output_positions], strict=True))
+    if statement.is_postgresql:
+        columns_by_measure = select.operation.measures if isinstance(select.operation, Aggregation) else {}
+        exact = {one for one, column in columns_by_measure.items() if column and column.kind is AttributeType.LONG}
+        kinds = [
+            "numeric" * (one in exact and kind == pa.float64())
+            for one, kind in zip(output.fields, schema.types, strict=True)
+        ]
+        schema = label_schema(schema, [*zip(map(str, output.names), kinds, strict=True)])
     return DirectPlan(
         # A cached plan must not keep the binding of every name alive.
         select=replace(select, scope=replace(select.scope, binding=Binding(), columns={}), fallback=None),
@@ -58,7 +67,7 @@ def build_direct_plan(
         topic=statement.tables[select.scope.table],
         is_latest=bool(statement.latest),
         topic_schema=topic_schema,
-        schema=pa.schema(zip(names, [layout.types[at] for at in layout.output_positions], strict=True)),
+        schema=schema,
         parameters=frozenset(list_parameters(statement.tree)),
         attributes=None if columns is None else frozenset(one for one in attributes if one.lower() in columns),
         reads_attributes=columns is None or not columns <= RECORD_COLUMNS,

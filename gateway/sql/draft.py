@@ -27,7 +27,7 @@ from .postgres.dialect import PostgresDialect
 from .process import SqlConnection
 from .pushdown.rewriting import Pushdown
 from .quoting import quote_name
-from .result_schema import table_schema, view_schema
+from .result_schema import Label, table_schema, view_schema
 from .statement import Statement
 from .syntax_tree import Json
 
@@ -67,6 +67,7 @@ class Draft:
     may_push_down: bool = False
     pushdown: Pushdown = field(default_factory=lambda: Pushdown([], []))
     warnings: list[TopicWarning] = field(default_factory=list[TopicWarning])
+    labels: list[Label] = field(default_factory=list[Label])
     needs_event_order: bool = False
     orders_quoted_numbers: bool = False
     topic_binding: Binding = field(default_factory=Binding)
@@ -85,18 +86,20 @@ class Draft:
         self.current_binding = self.current_binding or bind_names(self.tree, self.schemas, self.others)
         return self.current_binding
 
-    def warn(self, table: str, column: str, cause: str, message: str) -> None:
+    def warn(self, table: str, column: str, cause: str, message: str, *, affects_result: bool = True) -> None:
+        """`table` and `column` are empty for a warning about the statement itself."""
         warning = TopicWarning(
-            topic=self.statement.tables[table],
+            topic=self.statement.tables.get(table, ""),
             problem="mistyped",
-            attribute=column,
-            columns=[column],
+            attribute=column or None,
+            columns=[column] if column else [],
             count=0,
             total=0,
             partition=-1,
             offset=-1,
             cause=cause,
             message=message,
+            affects_result=affects_result,
         )
         self.warnings += [] if warning in self.warnings else [warning]
 

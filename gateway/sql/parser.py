@@ -44,6 +44,8 @@ class SqlParser:
         self._trees = BytesCache[str, str](CACHE_CHARACTERS)
         self._texts = BytesCache[str, str](CACHE_CHARACTERS)
         self._names = BytesCache[str, str](CACHE_CHARACTERS)
+        self.types = BytesCache[str, str](CACHE_CHARACTERS)
+        """The result types of the small queries by which `expression_types.py` describes expressions."""
 
     def get_cached(self, text: str) -> str | None:
         """Return a statement's syntax tree as JSON from the cache, or None. Timestamp literals may differ."""

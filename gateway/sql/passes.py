@@ -21,6 +21,7 @@ from .parser import make_select
 from .pushdown.rewriting import push_down
 from .spaced_offsets import accept_spaced_offsets
 from .tie_breaking import break_ties, nest_sorted_unions, order_first_and_last
+from .translation.statements import name_columns, translate_expressions
 
 
 def _push_down(draft: Draft) -> bool:
@@ -38,8 +39,10 @@ def _decode_json_arguments(draft: Draft) -> bool:
 _RUNNING: Final = Purpose.RUN | Purpose.STEP
 _ALWAYS: Final = _RUNNING | Purpose.DESCRIBE | Purpose.DEFINE
 PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
+    (name_columns, ~Purpose.STEP),
     (check_subscripts, _ALWAYS),
     (nest_misplaced_modifiers, _ALWAYS),
+    (translate_expressions, ~Purpose.STEP),
     (admit_far_times, Purpose.DESCRIBE | Purpose.RUN),
     # DuckDB may be unable to bind the statement until its times are converted, so other users of types follow.
     (convert_times, ~Purpose.DEFINE),

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 Parameters = Sequence[object] | Mapping[str, object]
+Label = tuple[str, str]
+"""The name and the type of a result column in PostgreSQL. Each is empty if the Arrow field tells it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +53,17 @@ def table_schema(schema: Schema | None) -> "pa.Schema":
 
 def view_schema() -> "pa.Schema":
     return make_nullable_schema(record_schema(is_late=False), {name: name for name in COLUMNS})
+
+
+def label_schema(schema: "pa.Schema", labels: Sequence[Label]) -> "pa.Schema":
+    """Attach labels to the first fields, because their names must be unique, and Arrow lacks some types."""
+    for at, (own, (name, kind)) in enumerate(zip(schema.names, labels, strict=False)):
+        is_numbered = name and own.rpartition("_")[0] == name
+        if kind or is_numbered:
+            schema = schema.set(
+                at, schema.field(at).with_metadata({"name": name if is_numbered else own, "type": kind})
+            )
+    return schema
 
 
 def list_parameters(tree: Json) -> Sequence[str]:

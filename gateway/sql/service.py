@@ -76,6 +76,7 @@ from .result_schema import (
     SqlPlan,
     check_bindable,
     infer_schema,
+    label_schema,
     list_parameters,
     list_stand_ins,
 )
@@ -480,9 +481,8 @@ class SqlService:
             reader = _start_query(draft, parameters)
             if statement.explain_prefix:
                 reader = add_scan_summary(reader, draft.scans, tables, draft.pushdown, scanned, statement.latest)
-            return _StartedQuery(
-                _deduplicate_columns(reader.schema), reader, len(draft.pushdown.tables), read_chunk(reader)
-            )
+            schema = label_schema(_deduplicate_columns(reader.schema), () if statement.explain_prefix else draft.labels)
+            return _StartedQuery(schema, reader, len(draft.pushdown.tables), read_chunk(reader))
 
         with _explain_errors(draft):
             started = await executor.run(start)
@@ -567,7 +567,7 @@ class SqlService:
 
         with self._hide_missing_topics(requester):
             statement = analyze_statement(
-                text, parse_and_keep, resolve, names.resolve_latest, inputs.parameters, is_postgres
+                text, parse_and_keep, resolve, names.resolve_latest, inputs.parameters, dialect
             )
             topics = {
                 name: self._node.topics.get(one)
@@ -740,7 +740,7 @@ async def _infer_plan(
     for values in list_stand_ins(names, types) if parameters is None else [parameters]:
         try:
             infer = partial(infer_schema, tree=tree, values=values, parser=parser)
-            return SqlPlan(await executor.run(infer), names, types, casts)
+            return SqlPlan(label_schema(await executor.run(infer), draft.labels), names, types, casts)
         except InvalidQueryError:
             if parameters is not None or not names:
                 raise

@@ -20,6 +20,7 @@ from .cte_scopes import table_references
 from .expressions import make_cast, make_string
 from .lexer import iter_tokens
 from .materialized_listing import MATERIALIZED_VIEWS
+from .postgres.dialect import PostgresDialect
 from .postgres.rewriting import rewrite_statement
 from .postgres.system_tables import MARK, find_system_table
 from .syntax_tree import Json, get_node, get_nodes, get_path, get_strings, get_text, walk
@@ -86,6 +87,7 @@ class Statement:
     """The lower-case names of all columns that the statement may use, or None if it may use every column."""
     latest: AbstractSet[str] = frozenset()
     """The names in `tables` that stand for only the last record of each key of their topic."""
+    is_postgresql: bool = False
 
 
 def is_description(statement: Statement) -> bool:
@@ -109,13 +111,13 @@ def analyze_statement(
     find: Callable[[Path], str | None],
     find_latest: Callable[[Path], str | None] = lambda _: None,
     parameters: Mapping[str, object] | None = None,
-    is_postgres: bool = False,
+    dialect: PostgresDialect | None = None,
 ) -> Statement:
     """Parse a statement, check that it is read-only, and resolve its tables.
 
     `parse` returns the syntax tree as JSON. `find` resolves a table name to a topic that the requester may read, and
     `find_latest` does so for the remaining names of the form `topic.__latest`. `parameters` has the values that
-    are known. `is_postgres` adds PostgreSQL's system tables and syntax. Raises: InvalidQueryError.
+    are known. `dialect` adds PostgreSQL's system tables and syntax. Raises: InvalidQueryError.
     """
     if len(text) > STATEMENT_CHARACTERS_MAX:
         raise InvalidQueryError(
@@ -124,7 +126,9 @@ def analyze_statement(
     explain_prefix, query = _split_explain(text)
     tree = _validate_tree(json.loads(parse(query)), query)
     tables: dict[str, str] = {}
-    is_changed, paths, is_latest = is_postgres and rewrite_statement(tree), set[Path](), dict[str, bool]()
+    is_postgres, is_postgresql = dialect is not None, dialect is not None and dialect.is_postgresql
+    is_changed = is_postgres and rewrite_statement(tree, query, is_postgresql=is_postgresql)
+    paths, is_latest = set[Path](), dict[str, bool]()
     all_nodes: list[Json] = []
     for node in walk(tree):  # The walk descends into what a rewrite leaves in the node.
         if "type" not in node or node.get("class") in {"CONSTANT", "TYPE"}:
@@ -164,6 +168,7 @@ def analyze_statement(
         explain_prefix,
         _find_used_columns(all_nodes),
         frozenset(name for name in tables if is_latest[name]),
+        is_postgresql,
     )
 
 

@@ -5,7 +5,7 @@ functions that it introduces are in `macros.py`.
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -13,10 +13,12 @@ from store.errors import InvalidQueryError
 from ..constant_times import get_arguments
 from ..expressions import get_string, make_call, make_cast, make_integer, make_string, replace_node
 from ..syntax_tree import Json, get_node, get_nodes, get_path, get_strings, get_text, walk
+from .result_names import fold_aliases, name_results
 
 _FUNCTIONS: Final = {
     "~": "regexp_matches",
     "current_setting": "postgres_current_setting",
+    "every": "bool_and",
     "json_agg": "json_group_array",
     "json_build_array": "json_array",
     "json_build_object": "json_object",
@@ -37,12 +39,11 @@ _ISO_FORMATS: Final = {
 _TYPES: Final = {"name": "VARCHAR", "oid": "UINTEGER"}
 _NUMERIC_DIGITS: Final = (38, 10)
 """The precision and scale of a plain `numeric`. A product of two such values still has 18 digits before the point."""
-_US_PER_PART: Final = {"second": 1_000_000, "millisecond": 1_000}
+US_PER_PART: Final = {"second": 1_000_000, "millisecond": 1_000}
 """The parts of a time that have a fraction in PostgreSQL."""
 _OID_TYPES: Final = frozenset(("regclass", "regnamespace", "regtype"))
 _TEXT_TYPES: Final = frozenset(("name", "text", "varchar"))
 _BINARY_COLUMNS: Final = frozenset(("_key", "_value"))
-_RESULT_NAMES: Final = {"count_star": "count", "OPERATOR_COALESCE": "coalesce"}
 _BARE_SELECT: Final = frozenset(("type", "cte_map", "select_list", "from_table", "aggregate_handling"))
 _HEX: Final = re.compile(r"\\x((?>\s*[0-9a-fA-F]{2})*+)\s*")
 _ESCAPED: Final = re.compile(r"(?>[^\\]|\\\\|\\[0-3][0-7]{2})*+")
@@ -51,11 +52,11 @@ _ELEMENT: Final = re.compile(r'\s*+(?:"((?>[^"\\]|\\.)*+)"\s*+|([^"{},\\]++))', 
 _ARRAY: Final = re.compile(rf"\{{(?:{_ELEMENT.pattern}(?>,{_ELEMENT.pattern})*+)?\}}", re.DOTALL)
 
 
-def rewrite_statement(tree: Json) -> bool:
-    """Rewrite a statement in place, and return whether it changed."""
-    is_changed = False
-    for select in _iter_named_selects(tree):
-        is_changed |= _name_results(select)
+def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
+    """Rewrite a statement in place, and return whether it changed. `is_postgresql` is the session's dialect."""
+    if is_postgresql:
+        fold_aliases(tree, text)
+    is_changed = name_results(tree, is_postgresql=is_postgresql) or is_postgresql
     for node in walk(tree):  # The walk descends into what a rewrite leaves in the node.
         is_changed |= _remove_collation(node)
         is_changed |= _remove_schema(node)
@@ -63,7 +64,7 @@ def rewrite_statement(tree: Json) -> bool:
             is_changed |= _show_name(item) | _unnest_series(item)
         match node.get("class") or node.get("type"):
             case "FUNCTION":
-                is_changed |= _rewrite_function(node) or _rewrite_namesake(node)
+                is_changed |= _rewrite_function(node) or _rewrite_namesake(node, is_postgresql=is_postgresql)
             case "CAST":
                 is_changed |= _rewrite_cast(node)
             case "TYPE":
@@ -72,43 +73,12 @@ def rewrite_statement(tree: Json) -> bool:
                 is_changed |= _rewrite_any(node)
             case "TABLE_FUNCTION":
                 is_changed |= _rewrite_table_function(node)
+            case "DESCENDING" if is_postgresql and node.get("null_order") == "ORDER_DEFAULT":
+                node["null_order"] = "NULLS FIRST"
             case _:
                 pass
         is_changed |= _rewrite_binary_comparison(node)
     return is_changed
-
-
-def _iter_named_selects(tree: Json) -> Iterator[Json]:
-    """Yield each SELECT whose column names matter, which excludes a subquery that is an expression."""
-    unnamed = set[int]()
-    for node in walk(tree):
-        if node.get("class") == "SUBQUERY":
-            unnamed.add(id(get_node(get_node(node, "subquery"), "node")))
-        elif "select_list" in node and id(node) not in unnamed:
-            yield node
-
-
-def _name_results(select: Json) -> bool:
-    """Name the result of a function after the function, unless that alias would capture a reference to a field."""
-    items = [(one, name) for one in get_nodes(select, "select_list") if (name := _derive_name(one))]
-    if not items:
-        return False
-    clauses = [select.get(one) for one in ("select_list", "where_clause", "having", "qualify")]
-    used = {path[0].lower() for node in walk(clauses) if (path := get_path(node))}
-    for item, name in items:
-        if name not in used:
-            item["alias"] = name
-    return any("alias" in item for item, _ in items)
-
-
-def _derive_name(item: Json) -> str | None:
-    # These take the names of their results from the columns that they expand to.
-    if "alias" in item or any(one.get("class") == "STAR" for one in walk(item)):
-        return None
-    while item.get("class") == "CAST":
-        item = get_node(item, "child")
-    name = "" if item.get("is_operator") else get_text(item, "function_name").lower()
-    return _RESULT_NAMES.get(name or get_text(item, "type"), name)
 
 
 def _remove_collation(node: Json) -> bool:
@@ -151,7 +121,7 @@ def _rewrite_function(node: Json) -> bool:
     return True
 
 
-def _rewrite_namesake(node: Json) -> bool:
+def _rewrite_namesake(node: Json, *, is_postgresql: bool) -> bool:
     """Rewrite a call that DuckDB accepts, but for which it returns another result. Raises: InvalidQueryError."""
     name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
     if name == "regexp_full_match" and _is_infix(node):
@@ -161,7 +131,7 @@ def _rewrite_namesake(node: Json) -> bool:
     if name == "format" and "{" not in first:
         replace_node(node, _call("printf", [arguments[0], *(_call("concat", [one]) for one in arguments[1:])]))
         return True
-    if name == "date_part" and (unit_us := _US_PER_PART.get(first.lower().removesuffix("s"))):
+    if name == "date_part" and not is_postgresql and (unit_us := US_PER_PART.get(first.lower().removesuffix("s"))):
         us = _call(name, [make_string("microseconds"), *arguments[1:]])
         replace_node(node, _call("/", [us, make_integer(unit_us)]) | {"is_operator": True})
         return True

@@ -68,8 +68,9 @@ TYPES: Final = (
     *SCALAR_TYPES,
     *(PgType(one.array_oid, f"_{one.name}", f"{one.sql_name}[]", -1, "A", element=one) for one in SCALAR_TYPES),
 )
-"""Every type that a parameter may have. Results only have those that `from_arrow` returns."""
+"""Every type that a parameter or a result may have."""
 BY_OID: Final[Mapping[int, PgType]] = {one.oid: one for one in TYPES}
+BY_NAME: Final[Mapping[str, PgType]] = {one.name: one for one in TYPES}
 
 _BY_ARROW_NAME: Final[Mapping[str, PgType]] = {
     "bool": BOOL,

@@ -25,7 +25,8 @@ def describe_select(bound: BoundSelect) -> Iterator[str]:
             parts["order"] = "_ts DESC" if query.order is Order.TIME_DESCENDING else "_ts"
     if plan.output is not None and plan.output.order:
         parts["order"] = ", ".join(
-            _describe_field(key.field) + " DESC" * key.is_descending for key in plan.output.order
+            _describe_field(key.field) + " DESC" * key.is_descending + " NULLS FIRST" * key.has_nulls_first
+            for key in plan.output.order
         )
     if bound.limit is not None:
         parts["limit"] = f"{bound.limit} OFFSET {bound.offset}" if bound.offset else str(bound.limit)

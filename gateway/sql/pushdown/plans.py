@@ -130,6 +130,7 @@ Field = str | Measure
 class SortKey(NamedTuple):
     field: Field
     is_descending: bool
+    has_nulls_first: bool = False
 
 
 class Output(NamedTuple):

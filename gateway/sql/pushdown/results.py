@@ -333,7 +333,7 @@ def _select(layout: ResultLayout, query: EventsQuery, scan: ScanPlan) -> StoreRo
 
 
 def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> Iterator[Sequence[pa.Array[Any]]]:
-    """Return the first rows in an order, with nulls last."""
+    """Return the first rows in an order."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
@@ -356,7 +356,12 @@ def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> I
     descending = (batch.column(name) for name, direction in keys if direction == "descending")
     if any(pa.types.is_floating(one.type) and pc.is_nan(one).true_count for one in descending):
         raise NotPushableError("a sort key is NaN")
-    indices = pc.call_function("sort_indices", [batch], pc.SortOptions(cast("Any", keys)))[:row_count]
+    sortable = batch
+    for at in reversed(range(len(order))):
+        if order[at].has_nulls_first and (column := batch.column(keys[at][0])).null_count:
+            sortable = sortable.append_column(f"valid {at}", column.is_valid())
+            keys.insert(at, (f"valid {at}", "ascending"))
+    indices = pc.call_function("sort_indices", [sortable], pc.SortOptions(cast("Any", keys)))[:row_count]
     step = max(1, len(batch) * BATCH_BYTES // max(1, size_bytes))
     return (batch.take(indices[start : start + step]).columns for start in range(0, len(indices), step))
 

@@ -187,11 +187,10 @@ class _Select:
         keys: list[SortKey] = []
         for order in self.orders:
             field = find_field(self.resolve(get_node(order, "expression")))
-            if field is None or (
-                order.get("null_order") == "NULLS FIRST" and field not in {*EVENT_ORDER, self.scope.time}
-            ):
+            if field is None:
                 return None
-            keys.append(SortKey(field, order.get("type") == "DESCENDING"))
+            has_nulls_first = order.get("null_order") == "NULLS FIRST" and field not in {*EVENT_ORDER, self.scope.time}
+            keys.append(SortKey(field, order.get("type") == "DESCENDING", has_nulls_first))
         return _drop_repeats(keys)
 
     def find_output(self, find_field: Callable[[Json], Field | None]) -> Output | None:

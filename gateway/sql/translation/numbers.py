@@ -1,0 +1,211 @@
+"""The rules for arithmetic, numeric functions and aggregates, and for casts between numbers, booleans and text."""
+
+import re
+from typing import Final
+
+from store.errors import InvalidQueryError
+
+from ..bindings import Column
+from ..expressions import get_call_orders, get_integer, get_string, replace_expressions
+from ..number_texts import DECIMAL_DIGITS_MAX, count_digits
+from ..postgres.rewriting import US_PER_PART
+from ..syntax_tree import Json, get_node, get_nodes, get_text
+from .expression_types import INTEGER
+from .rules import DUCKDB, Call, Rule
+
+_EXACT: Final = f"({INTEGER}|HUGEINT|DECIMAL)"
+_NUMERIC: Final = f"({_EXACT}|NUMERIC|DIGITS)"
+_WHOLE: Final = rf"({INTEGER}|UNKNOWN|NULL|\?)"
+_COMPARISONS: Final = (
+    "COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_LESSTHAN COMPARE_GREATERTHAN COMPARE_LESSTHANOREQUALTO"
+    " COMPARE_GREATERTHANOREQUALTO COMPARE_BETWEEN"
+)
+_DIGITS: Final = "printf('%.15g', {}::DOUBLE)"
+# DuckDB's direct casts between doubles and decimals do not round correctly.
+_DECIMAL: Final = "$1::VARCHAR::DECIMAL(38, 18)"
+_UNSCALED: Final = "DECIMAL(38,10)"
+_FLOAT_TEXT: Final = r"""CASE WHEN isnan($1) THEN 'NaN' WHEN abs($1) >= {} AND abs($1) < 1e16
+    THEN regexp_replace(rtrim(replace($1::VARCHAR, '.', ''), '0'), '^(-?\d)(\d)', '\1.\2')
+        || printf('e+%02d', strpos(abs($1)::VARCHAR, '.') - 2)
+    ELSE replace(regexp_replace($1::VARCHAR, '\.0$', ''), 'inf', 'Infinity') END"""
+_UNDEFINED: Final = {
+    ("sqrt", 1): "$1 < 0",
+    ("ln log log10", 1): "$1 <= 0",
+    ("log", 2): "$1 <= 0 OR $2 <= 0 OR $1 = 1",
+    ("asin acos", 1): "abs($1) > 1 AND NOT isnan($1)",
+    ("power pow ^", 2): "NOT isfinite($0) AND isfinite($1::DOUBLE + $2::DOUBLE)",
+}
+
+
+def _convert(call: Call, template: str, operands: list[Json] | None = None) -> Json:
+    """Return a call with a template around some of its operands, by default all."""
+    changed = {id(one): call.fill(template, one) for one in (call.operands if operands is None else operands)}
+    node = call.fill("$0")
+    return replace_expressions(
+        node, lambda one: changed.get(id(one), one) if one is not node and "class" in one else None
+    )
+
+
+def _get_scale(call: Call, operand: Json) -> int:
+    return int(found[1]) if (found := re.search(r",(\d+)\)$", call.rewriter.types.find(operand))) else 0
+
+
+def _warn_of_fraction(call: Call) -> None:
+    cause = "A division of integers keeps its fraction here, whereas PostgreSQL truncates it"
+    remedy = "For PostgreSQL's results, run SET postgres_dialect = postgresql. To truncate this one, write // for /."
+    call.draft.warn("", "", cause, f"{cause}. {remedy}", affects_result=False)
+
+
+def _divide_integers(call: Call) -> str:
+    """Truncate, unless an operand is an integer only because an undeclared field has had no fraction so far."""
+    if fields := call.draft.fields:
+        for one, _ in call.rewriter.types.trace(call.operands, INTEGER, "::.*|count"):
+            if isinstance(one, Column) and one.stored and one.stored.name in fields.get_fields(one.table):
+                cause = f"{one.name} is not declared, so its division keeps the fraction"
+                remedy = "Cast it to bigint to truncate the result, or to numeric to keep the fraction."
+                call.draft.warn(one.table, one.name, cause, f"The field {cause}. {remedy}")
+                return "$1::DOUBLE // $2"
+    return "$1 // $2"
+
+
+def _divide(call: Call) -> str | None:
+    """Divide doubles with `//`, which keeps the fraction too, but fails on zero."""
+    is_exact = all(re.fullmatch(_EXACT, one) for one in call.types)
+    if is_exact and (scale := max(_get_scale(call, one) for one in call.operands)):
+        return f"round($1::DOUBLE * 1e{scale}) // round($2::DOUBLE * 1e{scale})"  # 0.3 / 0.1 must be 3.
+    is_safe = re.match(r"[-0.]*[1-9]", get_text(get_node(call.operands[1], "literal"), "text"))
+    return None if is_safe and "FLOAT" not in call.types else "$1::DOUBLE // $2::DOUBLE"
+
+
+def _compute_exactly(call: Call) -> Json:
+    return call.fill("$1::VARCHAR::DOUBLE", _convert(call, _DECIMAL))
+
+
+def _round_date_parts(call: Call) -> str | None:
+    """Remove the error of a double from a difference of epochs, which have six digits after the point."""
+    names = {name for _, name in call.rewriter.types.trace(call.operands, "NUMERIC", "extract")}
+    return (
+        "round($0, 6)" if "extract" in names and names <= {"extract", "COLUMN_REF", "", "min", "max", "lag"} else None
+    )
+
+
+def _keep_fraction(call: Call) -> str | None:
+    unit_us = US_PER_PART.get((get_string(call.operands[0]) or "").lower().removesuffix("s"))
+    return None if unit_us is None else f"date_part('microseconds', $2) / {unit_us}"
+
+
+def _round_to_scale(call: Call) -> str | Json | None:
+    if (scale := get_integer(call.operands[1])) is None or scale > 18:
+        return None
+    kind = f"DECIMAL({min(24 + scale, DECIMAL_DIGITS_MAX - 1)}, {scale})"
+    if re.fullmatch(_EXACT, call.types[0]):
+        return f"$0::{kind}"
+    return f"{call.name}({_DECIMAL}, {scale})::{kind}"
+
+
+def _cast_to_numeric(call: Call) -> str | Json | None:
+    [kind], sizes = call.types, get_nodes(get_node(call.node, "type_expr"), "children")
+    text = {"DOUBLE": _DIGITS.format("$1"), "FLOAT": "printf('%.6g', $1)"}.get(kind)
+    if any("query_location" in one for one in sizes):  # The client has chosen the scale.
+        is_double = text or kind in {"NUMERIC", "DIGITS"}
+        return _convert(call, text or "$1::VARCHAR") if is_double else None
+    if text or kind in {"NUMERIC", "DIGITS"}:
+        return f"{text or '$1'}::DOUBLE" if text or call.operands[0]["class"] != "PARAMETER" else None
+    if re.fullmatch(_EXACT, kind):
+        scale = _get_scale(call, call.operands[0])
+        return "$1" if kind == "DECIMAL" and scale > 9 else f"$1::DECIMAL({(26 if scale else 24) + scale}, {scale})"
+    if (literal := get_string(call.operands[0])) is not None:
+        return (
+            literal
+            if re.fullmatch(r"-?[0-9]+\.[0-9]+", literal)
+            else "$1::DOUBLE"
+            if count_digits(literal)[1]
+            else None
+        )
+    message = "A numeric has at most 10 digits after the point. Cast to numeric(38, 20) or to double precision."
+    return (
+        rf"CASE WHEN regexp_matches($1::VARCHAR, '\.\d{{10}}0*[1-9]|[eE]-[1-9]\d') THEN error('{message}') ELSE $0 END"
+    )
+
+
+def _format_numeric(call: Call) -> str:
+    types, [operand] = call.rewriter.types, call.operands
+    if call.types == ["DECIMAL"] and types.find(operand) != _UNSCALED:
+        return r"regexp_replace($1::VARCHAR, '^(-?)\.', '\10.')"
+    inputs = types.trace([operand], "NUMERIC", "round|trunc|floor|ceil|ceiling|sign|extract")
+    if any(re.fullmatch(r"/|\^|avg|stddev.*|var.*|sqrt|exp|ln|log.*|pow.*", name) for _, name in inputs):
+        raise InvalidQueryError(
+            "The text of a numeric quotient, average or power would have other digits than in PostgreSQL. Choose them"
+            " with round(x, 2), or cast it to double precision first."
+        )
+    _, name, parts, _ = types.calls.get(id(operand), (operand, "", (), ()))
+    if (
+        name == "extract"
+        and (get_string(parts[0]) or "").lower() in {"epoch", "second"}
+        and types.find(parts[1]) != "DATE"
+    ):
+        return "printf('%.6f', $1)"
+    return rf"regexp_replace(({'$1' if call.types == ['DECIMAL'] else _DECIMAL})::VARCHAR, '\.?0*$', '')"
+
+
+def _join_texts(call: Call) -> Json | None:
+    """Convert the operands of a concatenation to text. Only the functions write a boolean as `t`."""
+    kept = r"VARCHAR|UNKNOWN|NULL|\?|BIGINT|INTEGER"
+    if not (
+        others := [one for one, kind in zip(call.operands, call.types, strict=True) if not re.fullmatch(kept, kind)]
+    ):
+        return None
+    flags = [one for one in others if call.name != "||" and call.rewriter.types.find(one) == "BOOLEAN"]
+    call = call._replace(node=_convert(call, "left($1::VARCHAR, 1)", flags))
+    return _convert(call, "again($1::VARCHAR)", others)
+
+
+def _interpolate_doubles(call: Call) -> Json | None:
+    keys = [get_node(one, "expression") for one in get_call_orders(call.node)]
+    is_rounded = any(call.rewriter.types.find_name(one) in {"DECIMAL", "FLOAT"} for one in keys)
+    return _convert(call, "$1::DOUBLE", keys) if is_rounded else None
+
+
+RULES: Final = (
+    Rule("/", f"{INTEGER} {INTEGER}", _warn_of_fraction, DUCKDB),
+    Rule("+ - * /", "SMALLINT INTEGER|INTEGER SMALLINT", lambda call: f"again($1::INTEGER {call.name} $2::INTEGER)"),
+    Rule("/", f"{_WHOLE} {_WHOLE}", _divide_integers),
+    Rule("/", "FLOAT FLOAT", "$1 // $2"),
+    Rule("/", rf"({_NUMERIC}|DOUBLE|FLOAT|UNKNOWN|NULL) \S+", _divide),
+    Rule(f"+ - * {_COMPARISONS}", f"FLOAT( {_EXACT})+|{_EXACT} FLOAT", lambda call: _convert(call, "$1::DOUBLE")),
+    Rule("+ - % mod", f"DIGITS ({_EXACT}|DIGITS)|{_EXACT} DIGITS", _compute_exactly),
+    Rule("sum", "DIGITS", _compute_exactly),
+    Rule("*", f"DIGITS ({_EXACT}|DIGITS)|{_EXACT} DIGITS", f"{_DIGITS.format('$0')}::DOUBLE"),
+    Rule("-", f"NUMERIC (NUMERIC|{INTEGER})", _round_date_parts),
+    Rule("% mod", f"NUMERIC {_NUMERIC}|{_NUMERIC} NUMERIC", _compute_exactly),
+    Rule("date_part", 2, _keep_fraction),
+    Rule("div", f"{INTEGER} {INTEGER}", "$1::HUGEINT // $2"),
+    Rule("div", 2, "trunc(again($1 / $2))"),
+    Rule("round", "DOUBLE|FLOAT", "round_even($1::DOUBLE, 0)"),
+    Rule("round trunc", f"{_NUMERIC} {INTEGER}", _round_to_scale),
+    Rule("floor ceil ceiling", "HUGEINT", "$1"),
+    Rule("sign", 1, "$0::DOUBLE"),
+    *(
+        Rule(names, count, f"CASE WHEN {test} THEN error('{names.split()[0]}() is undefined for ' || $1) ELSE $0 END")
+        for (names, count), test in _UNDEFINED.items()
+    ),
+    Rule(
+        "width_bucket",
+        4,
+        "CASE WHEN $1 + $2 + $3 + $4 IS NOT NULL"
+        " THEN least(greatest(floor(($1 - $2)::DOUBLE * $4 // ($3 - $2)) + 1, 0), $4 + 1)::INTEGER END",
+    ),
+    Rule("to_hex", "INTEGER", "lower(to_hex($1::BIGINT & 4294967295))"),
+    Rule("to_hex", "BIGINT", "lower(to_hex($1::BIGINT))"),
+    Rule("sum", "FLOAT", "$0::FLOAT"),
+    Rule("corr regr_slope regr_intercept", 2, "nullif($0, 'NaN'::DOUBLE)"),
+    Rule("quantile_cont", 1, _interpolate_doubles),
+    Rule("::SMALLINT ::INTEGER ::BIGINT", "NUMERIC|DIGITS", lambda call: _convert(call, "round($1)")),
+    Rule("::DECIMAL", 1, _cast_to_numeric),
+    Rule("::BIT", INTEGER, "error('A number cannot be cast to bit. Use bin(x) for its binary digits.')"),
+    Rule("::VARCHAR", "DOUBLE", _FLOAT_TEXT.format("1e15")),
+    Rule("::VARCHAR", "FLOAT", _FLOAT_TEXT.format("1e6")),
+    Rule("::VARCHAR", "DECIMAL|NUMERIC|DIGITS", _format_numeric),
+    Rule("concat concat_ws", None, _join_texts),
+    Rule("||", r"(?!.*(BLOB|JSON|BIT|\[)).*", _join_texts),
+)
