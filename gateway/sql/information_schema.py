@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 CATALOG: Final = "timesplit"
 SCHEMA: Final = "main"
+LATEST_SUFFIX: Final = ".__latest"
 SQL_TYPES: Final = {
     "int32": "INTEGER",
     "int64": "BIGINT",

@@ -55,12 +55,12 @@ from .information_schema import build_listing, list_readable_topics
 from .latest_tables import find_latest_warnings, open_latest_tables, select_tables
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
-from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_view_queries
+from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows
 from .parameter_types import ParameterType, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser
 from .passes import run_passes
 from .plan_cache import DirectPlan, PlanCache
-from .postgres.catalog import Catalog
+from .postgres.catalog import open_catalog
 from .postgres.dialect import PostgresDialect
 from .postgres.macros import define_macros, list_macros
 from .process import SqlConnection
@@ -428,7 +428,7 @@ class SqlService:
         topics = list_readable_topics(self._node, request.requester) if has_rows or analyzed.macros else {}
         catalog = None
         if analyzed.dialect is not None and (names or analyzed.macros):
-            catalog = Catalog(analyzed.dialect, topics, list_view_queries(self._node, topics))
+            catalog = open_catalog(self._node, analyzed.dialect, topics, analyzed.statement.tree)
             if analyzed.macros:
                 await request.executor.run(partial(define_macros, names=analyzed.macros, catalog=catalog))
         listings: dict[str, Callable[[], pa.Table]] = {}

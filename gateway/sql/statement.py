@@ -20,6 +20,7 @@ from .cte_scopes import table_references
 from .expressions import make_cast, make_string
 from .lexer import iter_tokens
 from .materialized_listing import MATERIALIZED_VIEWS
+from .postgres.catalog_rewriting import rewrite_catalog_uses
 from .postgres.dialect import PostgresDialect
 from .postgres.rewriting import rewrite_statement
 from .postgres.system_tables import MARK, find_system_table
@@ -130,6 +131,7 @@ def analyze_statement(
     is_changed = is_postgres and rewrite_statement(tree, query, is_postgresql=is_postgresql)
     paths, is_latest = set[Path](), dict[str, bool]()
     all_nodes: list[Json] = []
+    is_changed |= is_postgres and rewrite_catalog_uses(tree, query)
     for node in walk(tree):  # The walk descends into what a rewrite leaves in the node.
         if "type" not in node or node.get("class") in {"CONSTANT", "TYPE"}:
             continue
@@ -144,7 +146,7 @@ def analyze_statement(
         if ctes.defines(path):
             continue
         name, last = ".".join(path), path[-1]
-        system = find_system_table(path) if is_postgres else None
+        system = find_system_table(path, find) if is_postgres else None
         whole = system or (name.lower() if name.lower() in LISTINGS else find(path))
         if (topic := whole or find_latest(path)) is None:
             raise NoTableError(name)

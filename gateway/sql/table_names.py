@@ -8,13 +8,12 @@ from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.node import NodeApi
 from sharding.errors import UnknownTopicError
 
-from .information_schema import CATALOG, SCHEMA, list_readable_topics
+from .information_schema import CATALOG, LATEST_SUFFIX, SCHEMA, list_readable_topics
 from .postgres import dialect
 
 PREFIXES: Final = ((), (SCHEMA,), (CATALOG, SCHEMA))
 POSTGRES_PREFIXES: Final = ((dialect.SCHEMA,), (dialect.DATABASE, dialect.SCHEMA), *PREFIXES)
 """`public.t` means the topic `t` first, because clients generate that name from the catalog."""
-LATEST_SUFFIX: Final = ".__latest"
 
 
 class TableResolver:

@@ -8,6 +8,7 @@ import pytest
 
 from gateway.sql.postgres.types import TYPES
 from tests.gateway.postgres import encodings
+from tests.gateway.sql.postgres import generate_definitions
 
 pytestmark = pytest.mark.evidence
 
@@ -32,6 +33,12 @@ def server():
 
 def test_the_recording_of_the_core_tests_is_what_postgresql_sends(server):
     assert encodings.record(server) == json.loads(encodings.RECORDING.read_text())
+
+
+def test_the_definitions_of_the_system_tables_are_current(server):
+    if server.info.server_version // 10_000 != 15:
+        pytest.skip("the definitions are those of PostgreSQL 15")
+    assert generate_definitions.generate(server) == generate_definitions.TARGET.read_text()
 
 
 def test_the_type_table_equals_pg_type(server):

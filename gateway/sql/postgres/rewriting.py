@@ -36,12 +36,17 @@ _ISO_FORMATS: Final = {
     ("to_timestamp", "YYYY-MM-DD HH24:MI:SS.US"): "TIMESTAMPTZ",
 }
 """The calls that are casts, which can be pushed down. Superset writes its time ranges with them."""
-_TYPES: Final = {"name": "VARCHAR", "oid": "UINTEGER"}
+_TYPES: Final = {
+    **dict.fromkeys(("name", "character_data", "sql_identifier", "yes_or_no"), "VARCHAR"),
+    "oid": "UINTEGER",
+    "cardinal_number": "INTEGER",
+}
+_SCALARS_IN_FROM: Final = frozenset(("current_database", "current_schema", "string_to_array", "version"))
 _NUMERIC_DIGITS: Final = (38, 10)
 """The precision and scale of a plain `numeric`. A product of two such values still has 18 digits before the point."""
 US_PER_PART: Final = {"second": 1_000_000, "millisecond": 1_000}
 """The parts of a time that have a fraction in PostgreSQL."""
-_OID_TYPES: Final = frozenset(("regclass", "regnamespace", "regtype"))
+_OID_TYPES: Final = frozenset(("regclass", "regnamespace", "regrole", "regtype"))
 _TEXT_TYPES: Final = frozenset(("name", "text", "varchar"))
 _BINARY_COLUMNS: Final = frozenset(("_key", "_value"))
 _BARE_SELECT: Final = frozenset(("type", "cte_map", "select_list", "from_table", "aggregate_handling"))
@@ -201,10 +206,10 @@ def _rewrite_any(node: Json) -> bool:
 def _rewrite_table_function(node: Json) -> bool:
     """Rewrite `FROM string_to_array(…) s` to a table of one row whose column is `s`."""
     function = get_node(node, "function")
-    if get_text(function, "function_name").lower() != "string_to_array":
+    if (name := get_text(function, "function_name").lower()) not in _SCALARS_IN_FROM:
         return False
     node["function"] = _call("unnest", [_call("list_value", [function])])
-    node.setdefault("column_name_alias", [node.get("alias") or "string_to_array"])
+    node.setdefault("column_name_alias", [node.get("alias") or name])
     return True
 
 

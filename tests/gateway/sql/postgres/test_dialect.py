@@ -9,7 +9,7 @@ import pytest
 
 from gateway.sql.postgres.catalog import FIRST_OID, OID_COUNT, Catalog
 from gateway.sql.postgres.dialect import PostgresDialect
-from gateway.sql.postgres.system_tables import COLUMNS, find_system_table
+from gateway.sql.postgres.system_tables import COLUMNS, MARK
 from gateway.sql.statement import NoTableError
 from sharding.access.interfaces import Requester
 from sharding.api.topics import Topic
@@ -140,4 +140,4 @@ def test_topics_whose_ids_collide_get_different_oids():
 def test_every_system_table_has_its_columns():
     catalog = Catalog(ALICE, {"a": TOPIC})
     for name, columns in COLUMNS.items():
-        assert catalog.build_table(find_system_table(name.split("."))).column_names == [*columns]
+        assert catalog.build_table(MARK + name).column_names == [*columns]
