@@ -2,17 +2,18 @@
 
 import re
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from itertools import islice
 from typing import Final
 
 from ..materialized.statements import DropView, ViewStatement, parse_view_statement
-from ..sql.lexer import iter_tokens
+from ..sql.lexer import iter_tokens, tokenize
 from .errors import READ_ONLY_MESSAGE, PostgresError, SqlState
 
 TOKENS_MAX: Final = 64
+COPY_TOKENS_MAX: Final = 4_096
 WRITES: Final = frozenset({
     "alter", "comment", "create", "delete", "drop", "grant", "import", "insert", "merge", "refresh", "revoke",
     "truncate", "update",
@@ -20,6 +21,7 @@ WRITES: Final = frozenset({
 UNSUPPORTED: Final = frozenset(
     {"analyze", "call", "checkpoint", "do", "execute", "listen", "lock", "notify", "prepare", "reindex", "vacuum"}
 )
+_ESCAPED_STRING: Final = re.compile(r"[eE]'(?>[^'\\]|''|\\(?:[\\'bfnrt01]|x[0-7][0-9a-fA-F]|u00[0-9a-fA-F]{2}))*+'")
 _SETTING_PHRASES: Final = {
     "time zone": "timezone",
     "names": "client_encoding",
@@ -45,6 +47,7 @@ class Verb(StrEnum):
     DEALLOCATE = "DEALLOCATE"
     DECLARE = "DECLARE CURSOR"
     FETCH = "FETCH"
+    COPY = "COPY"
     MOVE = "MOVE"
     CLOSE = "CLOSE CURSOR"
     CREATE_VIEW = "CREATE MATERIALIZED VIEW"
@@ -55,7 +58,7 @@ class Verb(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """`name` is None for ALL. `value` is a cursor's query, or the value of a setting, which is None for DEFAULT."""
+    """`name` is None for ALL. `value` is an inner query, or the value of a setting, which is None for DEFAULT."""
 
     verb: Verb
     name: str | None = None
@@ -65,6 +68,7 @@ class Command:
     is_local: bool = False
     is_held: bool = False
     change: ViewStatement | None = None
+    options: Mapping[str, Sequence[str]] | None = None
 
 
 def check_isolation(level: str) -> None:
@@ -98,8 +102,8 @@ def parse_command(text: str) -> Command | None:
 class _Words:
     """The tokens of a command that have not been read yet."""
 
-    def __init__(self, text: str) -> None:
-        self.rest: deque[re.Match[str]] = deque(islice(iter_tokens(text), TOKENS_MAX))
+    def __init__(self, text: str, tokens_max: int = TOKENS_MAX) -> None:
+        self.rest: deque[re.Match[str]] = deque(islice(iter_tokens(text), tokens_max))
 
     def accept(self, *phrases: str) -> str | None:
         """Consume and return the first of these phrases that comes next."""
@@ -121,6 +125,8 @@ class _Words:
         word = self.rest[0][0] if self.rest else " "
         if word[0] in "'\"" and len(word) > 1 and word[-1] == word[0]:
             word = word[1:-1].replace(word[0] * 2, word[0])
+        elif _ESCAPED_STRING.fullmatch(word):
+            word = word[2:-1].replace("''", "'").encode("latin-1", "backslashreplace").decode("unicode_escape")
         elif re.fullmatch(r"[-+]?\w[\w.$]*", word):
             word = word.lower()
         else:
@@ -262,10 +268,46 @@ def _parse_fetch(words: _Words, verb: Verb) -> Command:
     return Command(verb, words.read_word(), row_count=count)
 
 
-def _reject_copy(words: _Words) -> Command:
-    if words.accept("(") or "from" not in {one[0].lower() for one in words.rest}:
-        raise PostgresError(SqlState.NOT_SUPPORTED, "COPY TO is not supported. Send the query itself.")
-    raise PostgresError(SqlState.READ_ONLY, READ_ONLY_MESSAGE)
+def _parse_copy(words: _Words) -> Command:
+    text = words.rest[0].string if words.rest else ""
+    end = next((one for one in tokenize(text) if not one.depth and one.text.lower() in {"to", "from"}), None)
+    if end is not None and end.is_word("from"):
+        raise PostgresError(SqlState.READ_ONLY, READ_ONLY_MESSAGE)
+    if end is None or not (tail := _Words(text[end.end :], COPY_TOKENS_MAX)).accept("stdout"):
+        raise PostgresError(SqlState.NOT_SUPPORTED, r"Write COPY (query) TO STDOUT, or use psql's \copy for a file.")
+    options = {"format": ["binary"]} if words.accept("binary") else {}
+    source = text[words.rest[0].start() : end.start]
+    words.rest.clear()
+    match [*islice((one for one in tokenize(source) if not one.depth), TOKENS_MAX)]:
+        case [*table, left, right] if (left.text, right.text) == ("(", ")"):
+            inner, source = source[left.end : right.start], source[: left.start]
+        case table:
+            inner = "*"
+    if any(not one.is_name if at % 2 == 0 else one.text != "." for at, one in enumerate(table)) or not inner.strip():
+        raise PostgresError(SqlState.SYNTAX, "COPY takes a table, or a query in parentheses.")
+    query = f"SELECT {inner} FROM {source}" if table else inner  # noqa: S608 - the client's own statement
+    return Command(Verb.COPY, value=query, options=_read_copy_options(tail, options))
+
+
+def _read_copy_options(words: _Words, options: dict[str, list[str]]) -> dict[str, list[str]]:
+    """Add the options in parentheses, or those of the older syntax, such as `CSV HEADER NULL AS ''`."""
+    words.accept("with")
+    is_listed = words.accept("(")
+    while words.rest:
+        name, values = "force_quote" if words.accept("force quote") else words.read_word(), list[str]()
+        if not is_listed and name in {"binary", "csv"}:
+            name, values = "format", [name]
+        elif name != "header" or (is_listed and words.rest and words.rest[0][0] not in {",", ")"}):
+            is_nested = words.accept("as", "(") == "("
+            while not values or ((is_nested or not is_listed) and words.accept(",")):
+                values.append(words.accept("*") or words.read_word())
+            if is_nested:
+                words.expect(")")
+        if options.setdefault(name, values) is not values:
+            raise PostgresError(SqlState.SYNTAX, f"COPY has the option {name[:100].upper()} twice.")
+        if is_listed and (words.expect(",", ")") == ",") != bool(words.rest):
+            raise words.make_error()
+    return options
 
 
 _PARSERS: Final[dict[str, Callable[[_Words], Command | None]]] = {
@@ -287,5 +329,5 @@ _PARSERS: Final[dict[str, Callable[[_Words], Command | None]]] = {
     "move": lambda words: _parse_fetch(words, Verb.MOVE),
     "close": lambda words: Command(Verb.CLOSE, words.read_name_or_all()),
     "unlisten": _parse_unlisten,
-    "copy": _reject_copy,
+    "copy": _parse_copy,
 }

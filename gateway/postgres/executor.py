@@ -23,9 +23,10 @@ from ..sql.service import SqlService
 from ..strict_mode import make_strict
 from . import messages
 from .commands import Command, Verb, parse_command
+from .copy_format import CopyFormat
 from .errors import PostgresError, SqlState, StaleStatementError
 from .portals import Portal, Portals
-from .rows import encode_rows
+from .rows import Framer, encode_rows
 from .session_state import STRICT, SessionState
 from .statements import Column, PreparedStatement, PreparedStatements, list_columns
 
@@ -117,6 +118,8 @@ class PortalExecutor:
                 await self._send(messages.PORTAL_SUSPENDED)
                 return
             tag = f"SELECT {count}" if command is None else "SHOW" if command.verb is Verb.SHOW else f"FETCH {count}"
+        elif command is not None and command.verb is Verb.COPY:
+            tag = f"COPY {await self._copy(command, portal.values)}"
         elif command is not None and command.change is not None:
             await self._run_change(tag := command.verb, command.change, portal)
         elif command is not None:
@@ -151,6 +154,18 @@ class PortalExecutor:
             self._change_count -= not isinstance(error, TimedOutError | NotLeaderError)
             raise
 
+    async def _copy(self, command: Command, values: Sequence[object]) -> int:
+        query, options = PreparedStatement(command.value or ""), command.options or {}
+        is_binary = "binary" in options.get("format", ())
+        async with aclosing(Portal(query, values, (is_binary,))) as portal:
+            # COPY sends no types, so a client decodes binary values by an earlier description of the query.
+            await self._start(portal, await query.infer_types(self.plan) if is_binary and not values else None)
+            copy = CopyFormat(options, [one.name for one in portal.columns or ()])
+            await self._send(copy.build_start())
+            count = await self._send_rows(portal, portal.columns or (), None, copy.frame)
+        await self._send(copy.build_end())
+        return count
+
     async def _start(self, portal: Portal, described: Sequence[Column] | None) -> None:
         """Give a portal its result, if its statement returns rows. The client expects the `described` columns."""
         statement, command = portal.statement, portal.statement.command
@@ -180,15 +195,17 @@ class PortalExecutor:
             await portal.aclose("its query failed")
             raise
 
-    async def _send_rows(self, portal: Portal, columns: Sequence[Column], rows_max: int | None) -> int:
+    async def _send_rows(
+        self, portal: Portal, columns: Sequence[Column], rows_max: int | None, frame: Framer | None = None
+    ) -> int:
         kinds, formats = [one.kind for one in columns], messages.expand_formats(portal.formats, len(columns))
         count = 0
         async with aclosing(portal.read(rows_max)) as batches:
             async for batch in batches:
                 if batch.nbytes <= INLINE_BYTES_MAX:
-                    await self._send(encode_rows(batch, kinds, formats))
+                    await self._send(encode_rows(batch, kinds, formats, frame))
                 else:
-                    await self._send(await anyio.to_thread.run_sync(encode_rows, batch, kinds, formats))
+                    await self._send(await anyio.to_thread.run_sync(encode_rows, batch, kinds, formats, frame))
                 count += len(batch)
         return count
 

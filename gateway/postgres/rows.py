@@ -43,11 +43,15 @@ _VALUE_ENCODERS: Final[Mapping[int, tuple[Callable[[Any], bytes], Callable[[Any]
 }
 """The text and binary encoders of single values."""
 
+Framer = Callable[[Sequence[Cells]], bytes]
 
-def encode_rows(batch: pa.RecordBatch, types: Sequence[PgType], formats: Sequence[int]) -> bytes:
+
+def encode_rows(
+    batch: pa.RecordBatch, types: Sequence[PgType], formats: Sequence[int], frame: Framer | None = None
+) -> bytes:
     """Return a DataRow message for each row. Each column has a type and a format, which is 1 for binary. Blocks.
 
-    Raises: PostgresError if the batch does not fit the types.
+    `frame` builds other messages instead. Raises: PostgresError if the batch does not fit the types.
     """
     if batch.num_columns != len(types):
         raise PostgresError(
@@ -57,9 +61,8 @@ def encode_rows(batch: pa.RecordBatch, types: Sequence[PgType], formats: Sequenc
         )
     if not batch.num_rows:
         return b""
-    encode, frame = (
-        (_encode_values, _frame_values) if batch.num_rows <= FEW_ROWS_MAX else (_encode_column, _frame_cells)
-    )
+    is_few = batch.num_rows <= FEW_ROWS_MAX and frame is None
+    encode, build = (_encode_values, _frame_values) if is_few else (_encode_column, frame or frame_cells)
     columns: list[Any] = []
     for number, (column, kind, code) in enumerate(zip(batch.columns, types, formats, strict=True)):
         try:
@@ -70,7 +73,7 @@ def encode_rows(batch: pa.RecordBatch, types: Sequence[PgType], formats: Sequenc
                 f"Column '{batch.schema.names[number]}' has the type {column.type} and cannot be sent as"
                 f" {kind.sql_name}: {error}. Cast it in the statement, or prepare the statement again.",
             ) from error
-    return frame(columns)
+    return build(columns)
 
 
 def _encode_values(column: Column, described: PgType, *, is_binary: bool) -> list[bytes | None]:
@@ -88,7 +91,7 @@ def _frame_values(columns: Sequence[Sequence[bytes | None]]) -> bytes:
     return b"".join([struct.pack("!ciH", b"D", 6 + len(row), len(columns)) + row for row in rows])
 
 
-def _frame_cells(columns: Sequence[Cells]) -> bytes:
+def frame_cells(columns: Sequence[Cells], kind: bytes = b"D") -> bytes:
     sizes = np.full(len(columns[0]), 6 + 4 * len(columns), np.int32)
     parts: list[Cells] = []
     for cells in columns:
@@ -96,7 +99,7 @@ def _frame_cells(columns: Sequence[Cells]) -> bytes:
         sizes += np.maximum(lengths, 0)
         parts += (pack_numbers(lengths.astype(">i4")), cells)
     headers = np.empty(len(sizes), _ROW_HEADER)
-    headers["kind"], headers["length"], headers["columns"] = b"D", sizes, len(columns)
+    headers["kind"], headers["length"], headers["columns"] = kind, sizes, len(columns)
     return get_bytes(concatenate(pack_numbers(headers), *parts, is_null_empty=True))
 
 

@@ -75,7 +75,7 @@ class PreparedStatement:
         """The text for the SQL service, if there is any."""
         if self.command is None:
             return self.text or None
-        return self.command.value if self.command.verb is Verb.DECLARE else None
+        return self.command.value if self.command.verb in {Verb.DECLARE, Verb.COPY} else None
 
     async def infer_types(self, plan: Planner) -> list[Column] | None:
         """Set `inferred_oids`, and return the query's columns unless they depend on the values of the parameters."""

@@ -60,7 +60,7 @@ def test_commands_are_parsed(text, command):
         ("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ", "0A000"),
         ("FETCH BACKWARD 1 FROM c", "0A000"),
         ("FETCH 0 FROM c", "0A000"),
-        ("COPY (SELECT * FROM t) TO STDOUT", "0A000"),
+        ("COPY (SELECT * FROM t) TO 'rows.csv'", "0A000"),
         ("COPY t FROM STDIN", "25006"),
         ("COMMIT now", "42601"),
         ("SET application_name = 'a", "42601"),
