@@ -78,15 +78,16 @@ class ScramExchange:
             raise LoginRefusedError("the SCRAM nonce does not match the server's")
         hash_name = self._mechanism.hash_name
         auth_message = f"{self._transcript},{match['bare']}".encode()
-        signature = hmac.digest(credential.stored_key, auth_message, hash_name)
-        proof = _decode_base64(match["proof"])
-        if len(proof) != len(signature):
+        proof, keys = _decode_base64(match["proof"]), (credential.stored_key, credential.server_key)
+        if len(proof) != len(credential.stored_key):
             raise LoginRefusedError("the SCRAM proof has the wrong length")
-        client_key = bytes(one ^ other for one, other in zip(proof, signature, strict=True))
-        if not hmac.compare_digest(hashlib.new(hash_name, client_key).digest(), credential.stored_key):
-            raise LoginRefusedError("wrong name or password")
-        self.identity = SaslIdentity(self.claimed)
-        return f"v={b64encode(hmac.digest(credential.server_key, auth_message, hash_name)).decode()}"
+        for stored_key, server_key in (keys, credential.normalized_keys or keys):
+            signature = hmac.digest(stored_key, auth_message, hash_name)
+            client_key = bytes(one ^ other for one, other in zip(proof, signature, strict=True))
+            if hmac.compare_digest(hashlib.new(hash_name, client_key).digest(), stored_key):
+                self.identity = SaslIdentity(self.claimed)
+                return f"v={b64encode(hmac.digest(server_key, auth_message, hash_name)).decode()}"
+        raise LoginRefusedError("wrong name or password")
 
 
 def _unescape_name(text: str) -> str:

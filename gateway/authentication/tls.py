@@ -16,6 +16,7 @@ from typing import Final
 from .errors import SetupError
 from .tls_diagnostics import diagnose_tls_error
 
+POSTGRES_ALPN: Final = "postgresql"
 POLL_INTERVAL_S: Final = 10.0
 SESSION_S: Final = 600.0
 """How long a client may resume a TLS 1.2 session, which does not require it to present its certificate again."""
@@ -58,6 +59,7 @@ class TlsFiles:
         context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
         # Disable session tickets, because a resuming client presents no certificate, even if it has expired.
         context.num_tickets = 0
+        context.set_alpn_protocols([POSTGRES_ALPN])  # A client that offers only others continues without ALPN.
         try:
             # Always pass a password callback, so that OpenSSL never prompts on the terminal.
             context.load_cert_chain(self.certificate, self.key, lambda: self.key_password)

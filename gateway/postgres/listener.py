@@ -1,7 +1,8 @@
 """The PostgreSQL listener: accepts connections, negotiates TLS, logs clients in and routes cancel requests.
 
 A client requests TLS with a plaintext packet. That packet is read from the bare socket, and not a byte beyond it, so
-that unencrypted input can never enter an encrypted session (CVE-2021-23214).
+that unencrypted input can never enter an encrypted session (CVE-2021-23214). With `sslnegotiation=direct`, the
+client starts with the handshake instead, and must name the protocol in it.
 """
 
 import asyncio
@@ -18,7 +19,7 @@ from typing import Final
 from raft.tasks import TaskSet, start_service, start_task
 
 from ..audit import AuditOutcome
-from ..authentication.tls import ReloadingTls
+from ..authentication.tls import POSTGRES_ALPN, ReloadingTls
 from ..descriptor_reserve import RESERVE, ListenerKind
 from .connection import ConnectionServices, PostgresConnection
 from .errors import PostgresError, SqlState
@@ -36,6 +37,7 @@ from .messages import (
 from .settings import LOGIN_BYTES_MAX
 from .stream import MessageStream
 
+TLS_HANDSHAKE: Final = b"\x16"
 FAREWELL_S: Final = 0.5
 """How long a client whose query was interrupted by a shutdown has to receive the error."""
 SPARE_SOCKETS: Final = 64
@@ -137,12 +139,14 @@ class PostgresListener:
             await stream.close(self._settings.close_s)
 
     async def _negotiate_encryption(self, accepted: socket.socket, host: str) -> MessageStream:
-        loop, context = asyncio.get_running_loop(), None
+        loop, context, head = asyncio.get_running_loop(), None, b""
         accepted.setblocking(False)
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         requests = {GSS_REQUEST, SSL_REQUEST}  # A client may send each once.
-        while (head := await _receive_head(accepted)) in requests:
+        if self._tls is not None and await _peek_byte(accepted) == TLS_HANDSHAKE:
+            context = self._tls.context
+        while context is None and (head := await _receive_head(accepted)) in requests:
             requests.remove(head)
             if head == SSL_REQUEST and self._tls is not None:
                 await loop.sock_sendall(accepted, b"S")
@@ -160,6 +164,11 @@ class PostgresListener:
             reason = (error.reason or str(error)).replace("_", " ").lower()
             self._services.audit.record("", host, "TLS handshake of PostgreSQL", AuditOutcome.FAILED, reason)
             raise
+        tls = stream.transport.get_extra_info("ssl_object")
+        if tls is not None and SSL_REQUEST in requests and tls.selected_alpn_protocol() != POSTGRES_ALPN:
+            self._services.metrics.connections_rejected += 1
+            stream.transport.abort()
+            raise ConnectionAbortedError
         return stream
 
     async def _log_in(
@@ -197,6 +206,16 @@ class PostgresListener:
         finally:
             self._services.metrics.connections -= 1
             del self._connections[process_id]
+
+
+async def _peek_byte(accepted: socket.socket) -> bytes:
+    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(accepted, is_readable.set)
+    try:
+        await is_readable.wait()
+    finally:
+        loop.remove_reader(accepted)
+    return accepted.recv(1, socket.MSG_PEEK)
 
 
 async def _receive_head(accepted: socket.socket) -> bytes:

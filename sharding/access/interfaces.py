@@ -151,6 +151,8 @@ class ScramCredential(msgspec.Struct, array_like=True, frozen=True):
     stored_key: bytes
     server_key: bytes
     iterations: int
+    normalized_keys: tuple[bytes, bytes] | None = None
+    """Both keys for the password's SASLprep form, if that differs. PostgreSQL's clients use it, and Kafka's do not."""
 
     def __repr__(self) -> str:
         return f"ScramCredential(iterations={self.iterations}, …)"

@@ -58,6 +58,7 @@ def check_credential(user: str, mechanism: Mechanism, credential: ScramCredentia
     Messages match Kafka's where possible.
     """
     key_bytes = hashlib.new(mechanism.hash_name).digest_size
+    keys = credential.stored_key, credential.server_key, *(credential.normalized_keys or ())
     checks = {
         "Username must not be empty": not user,
         f"The user name must have at most {NAME_CHARACTERS_MAX} characters.": len(user) > NAME_CHARACTERS_MAX,
@@ -66,9 +67,7 @@ def check_credential(user: str, mechanism: Mechanism, credential: ScramCredentia
         "Too few iterations": credential.iterations < ITERATIONS_MIN,
         "Too many iterations": credential.iterations > ITERATIONS_MAX,
         f"The salt must have 1 to {SALT_BYTES_MAX} bytes.": not 0 < len(credential.salt) <= SALT_BYTES_MAX,
-        f"The keys of {mechanism.sasl_name} must have {key_bytes} bytes.": not len(credential.stored_key)
-        == len(credential.server_key)
-        == key_bytes,
+        f"The keys of {mechanism.sasl_name} must have {key_bytes} bytes.": {*map(len, keys)} != {key_bytes},
     }
     for message, is_violated in checks.items():
         if is_violated:

@@ -9,6 +9,8 @@ import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Final, Protocol
 
+from msgspec.structs import replace
+
 from ..access.acls import validate_acl as check_acl
 from ..access.authorizer import Authorizer, make_forbidden_error, make_forbidden_on_all_error
 from ..access.interfaces import (
@@ -48,6 +50,7 @@ SESSION_SECRET_MIN_FORMAT: Final = 8
 ACLS_PER_CHANGE_MAX: Final = 10_000
 """The maximum number of ACLs in one request, as in Apache Kafka."""
 # From this data format on, the removal of a user suspends its materialized views.
+SASLPREP_MIN_FORMAT: Final = 9
 SUSPENSION_MIN_FORMAT: Final = 9
 
 
@@ -149,6 +152,8 @@ class AccessService:
 
     async def set_credential(self, user: str, mechanism: Mechanism, credential: ScramCredential) -> None:
         check_credential(user, mechanism, credential)
+        if credential.normalized_keys and not await self._wait_for_format(SASLPREP_MIN_FORMAT):
+            credential = replace(credential, normalized_keys=None)
         await self._change(SetCredential(user, mechanism, credential))
 
     async def remove_credential(self, user: str, mechanism: Mechanism) -> None:

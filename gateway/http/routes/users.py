@@ -7,6 +7,7 @@
 
 import secrets
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import anyio
@@ -19,6 +20,8 @@ from sharding.access.interfaces import AccessApi, Mechanism, Principal, ScramCre
 from sharding.access.users import SALT_BYTES, derive_credential
 from sharding.errors import UnknownUserError
 
+from ...authentication.errors import UnfitPasswordError
+from ...authentication.saslprep import apply_saslprep
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..response_models import UserAnswer, UsersAnswer
@@ -92,4 +95,10 @@ class UserEndpoints:
 
 def _derive_credentials(password: str) -> dict[Mechanism, ScramCredential]:
     """Derive a SCRAM credential from the password for each mechanism. Raises: UnacceptableCredentialError."""
-    return {one: derive_credential(password, one, secrets.token_bytes(SALT_BYTES)) for one in Mechanism}
+    found = {one: derive_credential(password, one, secrets.token_bytes(SALT_BYTES)) for one in Mechanism}
+    with suppress(UnfitPasswordError):  # Clients use such a password as it is.
+        if (normalized := apply_saslprep(password)) not in {password, ""}:
+            for mechanism, one in found.items():
+                other = derive_credential(normalized, mechanism, one.salt)
+                found[mechanism] = msgspec.structs.replace(one, normalized_keys=(other.stored_key, other.server_key))
+    return found

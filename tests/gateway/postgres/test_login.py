@@ -12,8 +12,10 @@ from gateway.authentication.login_throttle import WAITING_MAX, LoginThrottle
 from gateway.authentication.principal_rules import PrincipalRules
 from gateway.authentication.request_auth import AuthServices
 from gateway.authentication.tls import ClientAuth, ReloadingTls, TlsFiles
+from gateway.http.routes.users import _derive_credentials
 from gateway.postgres.messages import SSL_REQUEST
-from sharding.access.interfaces import Operation, QuotaEntity, QuotaKey
+from sharding.access.interfaces import Mechanism, Operation, QuotaEntity, QuotaKey
+from sharding.access.users import verify_password
 from tests.gateway.postgres.test_listener import build_startup, open_socket
 from tests.sharding.access.samples import acl
 from tests.support.certificates import Authority
@@ -52,6 +54,21 @@ async def test_users_log_in_and_every_denial_is_audited(tmp_path):
             ("User:bob", "done"),
             ("User:bob", "denied"),
         }
+
+
+async def test_a_password_that_saslprep_changes_works_once_all_nodes_can_store_both_forms(tmp_path, monkeypatch):
+    kind = Mechanism.SCRAM_SHA_256
+    credential = _derive_credentials("e=mc²")[kind]
+    assert verify_password(credential, kind, "e=mc²")
+    async with postgres_listener(tmp_path) as server:
+        await allow_alice(server)
+        await server.access.set_credential("alice", kind, credential)
+        assert await server.rows(COUNT, user="alice", password="e=mc²") == [(0,)]
+        with pytest.raises(psycopg.OperationalError, match="Wrong"):
+            await server.connect(user="alice", password="e=mc³")
+        monkeypatch.setattr(server.access, "_wait_for_format", lambda number: asyncio.sleep(0, number <= 8))
+        await server.access.set_credential("alice", kind, credential)
+        assert server.access.find_credential("alice", kind).normalized_keys is None
 
 
 async def test_a_password_is_not_checked_while_many_failures_are_delayed(tmp_path):
@@ -115,6 +132,11 @@ async def test_tls_is_required_and_a_certificate_identifies_its_client(tmp_path)
     async with postgres_listener(tmp_path / "node", tls=ReloadingTls(files), logins=logins) as server:
         await allow_alice(server)
         assert await server.rows(COUNT, **verified, **ALICE) == [(0,)]
+        assert await server.rows(COUNT, sslnegotiation="direct", **verified, **ALICE) == [(0,)]
+        other_protocol = ssl.create_default_context(cafile=authority.ca)
+        other_protocol.set_alpn_protocols(["http/1.1"])
+        with pytest.raises((ConnectionError, asyncpg.ConnectionDoesNotExistError)):
+            await asyncpg.connect(server.uri(**ALICE), ssl=other_protocol, direct_tls=True)
         assert await server.rows("SELECT current_user", user="admin", **present("alice")) == [("alice",)]
         with pytest.raises(psycopg.OperationalError, match="mapping rule"):
             await server.connect(**present("bob"))
