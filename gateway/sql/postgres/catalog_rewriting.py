@@ -1,4 +1,4 @@
-"""Rewrites the uses of the catalog's table functions and of `regproc` values. It follows `rewriting.py`. Pure.
+"""Rewrites the uses of the catalog's table functions, `tableoid` and `regproc`. It follows `rewriting.py`. Pure.
 
 A `regproc` is stored as the function's name, which is how it prints. It becomes an OID where it is compared, sorted or
 cast to a number.
@@ -11,8 +11,19 @@ from functools import partial
 from typing import Final
 
 from ..constant_times import get_arguments
-from ..expressions import get_function, get_integer, list_alike, list_sort_keys, make_call, replace_node, wrap
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+from ..expressions import (
+    get_function,
+    get_integer,
+    list_alike,
+    list_sort_keys,
+    make_call,
+    make_cast,
+    make_integer,
+    replace_node,
+    wrap,
+)
+from ..syntax_tree import Json, get_bare_name, get_node, get_nodes, get_strings, get_text, walk
+from .definitions import TABLES
 from .system_tables import COLUMNS
 
 _CATALOG_WORDS: Final = re.compile(r"pg_|regproc", re.IGNORECASE)
@@ -30,7 +41,8 @@ def rewrite_catalog_uses(tree: Json, text: str) -> bool:
     operands = [pair for node in nodes for pair in _iter_numeric_uses(node, names)]
     for operand, macro in reversed(operands):
         wrap(operand, partial(make_call, macro))
-    return sum(map(_rewrite_table_function, nodes)) + len(operands) > 0
+    inner_first = reversed(nodes) if "tableoid" in text else ()
+    return sum(map(_rewrite_table_function, nodes)) + sum(map(_rewrite_table_oids, inner_first)) + len(operands) > 0
 
 
 def _is_regproc(node: Json, names: set[str]) -> bool:
@@ -43,11 +55,16 @@ def _iter_numeric_uses(node: Json, names: set[str]) -> Iterator[tuple[Json, str]
     child, compared = get_node(node, "child"), list[Json]()
     if get_text(get_node(node, "type_expr"), "type_name").lower() in _INTEGERS and _is_regproc(child, names):
         yield child, "postgres_regproc_oid"
+    elif get_function(node) in {"min", "max"}:
+        yield from ((one, "postgres_regproc_oid") for one in get_arguments(node) if _is_regproc(one, names))
     elif node.get("class") == "SUBQUERY" and child:
         compared = [child, *get_nodes(get_node(get_node(node, "subquery"), "node"), "select_list")]
     elif get_text(node, "type").startswith("COMPARE_"):
         compared = list_alike(node)
     elif items := get_nodes(node, "select_list"):
+        # An alias or a cast to text hides the column of the same name.
+        others = (one for one in items if not _is_regproc(one, names))
+        names = names - {get_text(one, "alias") or get_bare_name(get_node(one, "child")) for one in others}
         for key in list_sort_keys(get_nodes(node, "modifiers")):
             position = get_integer(key) or 0
             is_sure = 0 < position <= len(items) and all(one["class"] != "STAR" for one in items[:position])
@@ -56,6 +73,19 @@ def _iter_numeric_uses(node: Json, names: set[str]) -> Iterator[tuple[Json, str]
             compared += [key] if _is_regproc(key, names) else []
     if any(_is_regproc(one, names) for one in compared):
         yield from ((one, "postgres_regproc_key") for one in compared)
+
+
+def _rewrite_table_oids(select: Json) -> bool:
+    """Replace `c.tableoid`, with which clients join `pg_description`, by the OID of that system table."""
+    oids: dict[tuple[str, ...], int] = {
+        (get_text(one, "alias") or get_text(one, "table_name"), "tableoid"): found[0]
+        for one in walk(select.get("from_table"))
+        if (found := TABLES.get(f"pg_catalog.{get_text(one, 'table_name')}"))
+    }
+    uses = [(one, oid) for one in walk(oids and select) if (oid := oids.get(tuple(get_strings(one, "column_names"))))]
+    for use, oid in uses:
+        replace_node(use, make_cast(make_integer(oid), "UINTEGER") | {"alias": "tableoid"})
+    return bool(uses)
 
 
 def _rewrite_table_function(node: Json) -> bool:

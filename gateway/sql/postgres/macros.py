@@ -20,7 +20,7 @@ from .types import TYPES
 _NO_TEXT: Final = "NULL::VARCHAR"
 _BARE_NAME: Final = """replace(x::VARCHAR, '"', '')"""
 _KEYWORDS: Final = "SELECT keyword_name FROM duckdb_keywords() WHERE keyword_category <> 'unreserved'"
-_IDENTIFIERS: Final = """regexp_extract_all(x, '"(?:[^"]|"")*"|[^."\\s]+')"""
+_IDENTIFIERS: Final = """regexp_extract_all(x::VARCHAR, '"(?:[^"]|"")*"|[^."\\s]+')"""
 _UNQUOTED: Final = """CASE WHEN p[1] = '"' THEN replace(p[2:-2], '""', '"') ELSE lower(p) END"""
 _PARTS: Final = f"list_transform({_IDENTIFIERS}, lambda p: {_UNQUOTED})"
 _TYPE_OIDS, _FUNCTION_OIDS = (
@@ -61,7 +61,8 @@ def _find_relation(catalog: Catalog) -> str:
     bare = {name.removeprefix("pg_catalog."): oid for name, oid in _SYSTEM_OIDS.items()}
     oids = bare | {f"{SCHEMA}.{name}": oid for name, oid in catalog.oids.items()} | catalog.oids | _SYSTEM_OIDS
     oids |= {name: bare[name] for name in RESERVED_NAMES}
-    return _find_oid(oids, _BARE_NAME)
+    folded = _look_up(oids, f"array_to_string({_PARTS}, '.')")
+    return f"coalesce({_find_oid(oids, _BARE_NAME)}, {folded}::UINTEGER)"
 
 
 def _name_relation(catalog: Catalog) -> str:
@@ -140,6 +141,7 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
     "postgres_bytea": "(x VARCHAR) AS CASE WHEN x ^@ '\\x' THEN unhex(x[3:]) ELSE encode(x) END, (x) AS x::BLOB",
     "to_regclass": lambda catalog: f"(x) AS {_find_relation(catalog)}",
     "to_regtype": f"(x) AS {_FIND_TYPE}",
+    "to_regrole": lambda catalog: f"(x) AS {_find_oid(catalog.roles, _BARE_NAME)}",
     "to_regnamespace": f"(x) AS {_FIND_SCHEMA}",
     **dict.fromkeys(("has_table_privilege", "has_any_column_privilege"), _check_table_privilege),
     "has_column_privilege": lambda catalog: _check_table_privilege(catalog, "attribute, "),
@@ -150,6 +152,7 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
     "postgres_pg_get_viewdef": _find_view_query,
     "pg_get_userbyid": _name_role,
     "pg_encoding_to_char": "(x) AS 'UTF8'",
+    "pg_char_to_encoding": "(x) AS CASE WHEN upper(x) IN ('UTF8', 'UTF-8') THEN 6 WHEN x IS NOT NULL THEN -1 END",
     "_pg_expandarray": "(a) AS unnest(list_transform(a, lambda x, n: {'x': x, 'n': n}))",
     "quote_ident": f"""(x) AS CASE WHEN regexp_full_match(x, '[a-z_][a-z0-9_]*') AND x NOT IN ({_KEYWORDS}) THEN x
         ELSE '"' || replace(x, '"', '""') || '"' END""",

@@ -12,7 +12,7 @@ from store.errors import InvalidQueryError
 
 from ..constant_times import get_arguments
 from ..expressions import get_string, make_call, make_cast, make_integer, make_string, replace_node
-from ..syntax_tree import Json, get_node, get_nodes, get_path, get_strings, get_text, walk
+from ..syntax_tree import Json, get_node, get_nodes, get_path, get_root, get_strings, get_text, walk
 from .result_names import fold_aliases, name_results
 
 _FUNCTIONS: Final = {
@@ -62,6 +62,8 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
     if is_postgresql:
         fold_aliases(tree, text)
     is_changed = name_results(tree, is_postgresql=is_postgresql) or is_postgresql
+    for item in get_nodes(get_root(tree), "select_list") if is_postgresql else ():
+        _show_found_name(item)
     for node in walk(tree):  # The walk descends into what a rewrite leaves in the node.
         is_changed |= _remove_collation(node)
         is_changed |= _remove_schema(node)
@@ -169,7 +171,7 @@ def _rewrite_type(node: Json) -> bool:
 def _rewrite_cast(node: Json) -> bool:
     kind, child = _get_cast_type(node), get_node(node, "child")
     if kind in _TEXT_TYPES:
-        return _show_name(child)
+        return _show_name(child) or _show_found_name(child)
     if kind == "list" and (elements := _read_array(child)) is not None:
         node["child"] = _call("list_value", elements)
         return True
@@ -187,6 +189,13 @@ def _show_name(node: Json) -> bool:
         return False
     replace_node(node, _call(f"postgres_{kind}_name", [_call(f"postgres_{kind}", [get_node(node, "child")])]))
     return True
+
+
+def _show_found_name(node: Json) -> bool:
+    """Make a call such as `to_regclass('t')` give the object's name."""
+    if (kind := get_text(node, "function_name").lower().removeprefix("to_")) in _OID_TYPES:
+        replace_node(node, _call(f"postgres_{kind}_name", [_call(f"to_{kind}", get_arguments(node))]))
+    return kind in _OID_TYPES
 
 
 def _rewrite_any(node: Json) -> bool:
@@ -209,7 +218,7 @@ def _rewrite_table_function(node: Json) -> bool:
     if (name := get_text(function, "function_name").lower()) not in _SCALARS_IN_FROM:
         return False
     node["function"] = _call("unnest", [_call("list_value", [function])])
-    node.setdefault("column_name_alias", [node.get("alias") or name])
+    node.setdefault("column_name_alias", [node.setdefault("alias", name)])
     return True
 
 
