@@ -5,12 +5,14 @@ accepted by name, so whatever a later DuckDB adds is rejected.
 """
 
 from collections.abc import Sequence
+from datetime import UTC
 from itertools import pairwise
 from typing import Final, NamedTuple, cast
 
 from sharding.api.materialized import QueryKind, StepQuery, TimeGrid
 from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
+from store.model.time_zones import DAY_MS, find_transitions
 
 from ..sql.bindings import Relation
 from ..sql.draft import Draft
@@ -20,7 +22,7 @@ from ..sql.match_recognize_parser import MatchClause
 from ..sql.pushdown.binding import bind_window
 from ..sql.pushdown.constants import Constants
 from ..sql.pushdown.inputs import STAR_FIELDS
-from ..sql.pushdown.plans import NotPushableError, Scope, SelectItem, find_column
+from ..sql.pushdown.plans import NotPushableError, Scope, SelectItem, WindowWidth, find_column
 from ..sql.pushdown.windows import START_FUNCTIONS, find_window
 from ..sql.statement import Statement
 from ..sql.syntax_tree import (
@@ -58,6 +60,7 @@ _SELECT_FIELDS: Final = _LOCATION_FIELDS | {
     "aggregate_handling", "cte_map", "from_table", "group_expressions", "group_sets", "having", "modifiers",
     "select_list", "where_clause",
 }  # fmt: skip
+_ZONE_YEARS: Final = range(1990, 2040)
 _OTHER_TIMES: Final = "a row would depend on events of other times"
 _IN_READER: Final = "Put it in the queries that read the materialized view."
 _CHAIN: Final = "Build one materialized view on another, or chain operators in a cep app (docs/cep/operators.md)."
@@ -268,11 +271,19 @@ def _find_grid(
             " For sessions and sliding windows, use a cep app (docs/cep/windows.md)."
         )
     (window,) = windows.values()
-    if window.zone.upper() not in {"", "UTC"}:
-        advice = "Store hours or quarter hours, and combine them to local days when you query."
+    is_shifted = False
+    if (
+        window.is_local
+        and (zone := constants.inputs.zone) is not UTC
+        and isinstance(width := window.width, WindowWidth)
+    ):
+        offsets_ms = (one for year in _ZONE_YEARS for _, one in find_transitions(zone, year))
+        is_shifted = any(one % (width.ms or DAY_MS) for one in offsets_ms)
+    if is_shifted or window.zone.upper() not in {"", "UTC"}:
+        advice = "Store hours or quarter hours with time_bucket, and combine them to local days when you query."
         raise UnsupportedQueryError("a time zone", "its windows are in UTC", advice)
     try:
-        bound = bind_window(window._replace(zone=""), constants)
+        bound = bind_window(window._replace(zone="", is_local=False), constants)
     except NotPushableError:
         raise InvalidQueryError(
             "The window of a materialized view needs a literal width in whole milliseconds, with an optional literal"

@@ -1,5 +1,6 @@
 """Builds the definition of a materialized view from its query, and checks that it can replace an earlier one."""
 
+from datetime import UTC
 from functools import partial
 from typing import Final
 
@@ -23,7 +24,7 @@ from .analyzer import PATTERN_TABLE, check_form, rewrite_query
 from .pattern_rules import check_pattern
 from .pins import pin_names
 from .rows import declare_attributes
-from .step_sql import format_range_query
+from .step_sql import ZONE, ZONE_MIN_FORMAT, format_range_query
 from .time_grids import compute_longest_ms, consists_of
 
 FORMER_SOURCES_MAX: Final = 256
@@ -44,6 +45,13 @@ async def build_definition(
     pattern = clause and check_pattern(clause, source.name, source.schema)
     change = partial(rewrite_query, source.name, clause)
     (query, names, json_columns), template = await sql.define(analyzed, change, requester)
+    if dialect is not None and dialect.zone is not UTC:
+        if not node.shard_access.may_use(ZONE_MIN_FORMAT):
+            raise InvalidQueryError(
+                f"A materialized view in the time zone {dialect.zone} needs data format {ZONE_MIN_FORMAT}. Finish the"
+                " upgrade of the cluster, or send SET TIME ZONE 'UTC'."
+            )
+        template = ZONE.format(dialect.settings["TimeZone"]) + template
     query = replace(query, template=template)
     if pattern is not None:
         query = replace(

@@ -49,7 +49,7 @@ from .step_planner import (
     find_usable_range,
     inherit_missed,
 )
-from .step_sql import FIRST_MS, format_range_query, format_straggler_query
+from .step_sql import FIRST_MS, format_range_query, format_straggler_query, read_zone
 from .time_grids import find_window_end, round_down
 
 STEP_BYTES_MAX: Final = 16 << 20
@@ -305,7 +305,7 @@ class Step:
     async def _add_rows(self, text: str, span: TimeRange, first_event_ms: int = FIRST_MS) -> AsOfToken:
         batches, size_bytes = list[pa.RecordBatch](), 0
         with self._context.sql.admission.open(VIEWS):
-            result = await self._context.sql.query(text, (), self._context.owner, is_step=True)
+            result = await self._context.sql.query(text, (), self._context.owner, step_zone=read_zone(self._query))
             async with aclosing(result.batches):
                 async for batch in result.batches:
                     batches.append(batch)

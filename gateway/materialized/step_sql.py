@@ -3,13 +3,16 @@
 The catalog stores templates, so these names are part of the data format.
 """
 
+import re
 from collections.abc import Sequence
+from datetime import UTC, tzinfo
 from typing import Final
 
 from sharding.api.materialized import QueryKind, StepQuery
 from store.model.events import TimeRange
 from store.model.timestamps import format_timestamp_ms
 
+from ..sql.postgres.zones import parse_zone
 from ..sql.quoting import quote_name
 
 RESERVED_PREFIX: Final = "timesplit_step_"
@@ -19,11 +22,18 @@ PATTERN_RANGE: Final = f"{RESERVED_PREFIX}input"
 """A condition that selects the input of a pattern."""
 PREFERENCE: Final = f"{RESERVED_PREFIX}preference"
 """The first sort key of a deduplication."""
+ZONE: Final = f"-- {RESERVED_PREFIX}zone {{}}\n"
+"""The first line of a template that was defined outside UTC, with the session's `TimeZone`."""
+ZONE_MIN_FORMAT: Final = 9
 ORDER_COLUMNS: Final = ("_partition", "_offset")
 """Further result columns of row queries and deduplications. They order rows of the same time, and are not stored."""
 FIRST_MS: Final = -62_135_596_800_000
 END_MS: Final = 253_402_214_400_000
 """Steps end within the years that a literal can have. The first step has no lower bound."""
+
+
+def read_zone(query: StepQuery) -> tzinfo:
+    return parse_zone(found[1], is_setting=True) if (found := re.match(ZONE.format("(.+)"), query.template)) else UTC
 
 
 def format_range_query(query: StepQuery, span: TimeRange) -> str:

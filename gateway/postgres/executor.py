@@ -199,13 +199,13 @@ class PortalExecutor:
         self, portal: Portal, columns: Sequence[Column], rows_max: int | None, frame: Framer | None = None
     ) -> int:
         kinds, formats = [one.kind for one in columns], messages.expand_formats(portal.formats, len(columns))
-        count = 0
+        count, zone = 0, self._state.dialect.zone
         async with aclosing(portal.read(rows_max)) as batches:
             async for batch in batches:
                 if batch.nbytes <= INLINE_BYTES_MAX:
-                    await self._send(encode_rows(batch, kinds, formats, frame))
+                    await self._send(encode_rows(batch, kinds, formats, frame, zone))
                 else:
-                    await self._send(await anyio.to_thread.run_sync(encode_rows, batch, kinds, formats, frame))
+                    await self._send(await anyio.to_thread.run_sync(encode_rows, batch, kinds, formats, frame, zone))
                 count += len(batch)
         return count
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, tzinfo
 from functools import partial
 from typing import Any, Final
 
@@ -23,7 +24,14 @@ from .binary_format import PACKERS, pack_numeric, pack_timestamp
 from .casts import cast_column
 from .cells import Cells, Column, concatenate, find_valid, get_bytes, measure_cells, pack_numbers
 from .errors import PostgresError, SqlState
-from .text_format import FORMATTERS, format_double, format_numeric, format_timestamp
+from .text_format import (
+    FORMATTERS,
+    format_double,
+    format_local_timestamp,
+    format_local_timestamps,
+    format_numeric,
+    format_timestamp,
+)
 
 FEW_ROWS_MAX: Final = 32
 _ROW_HEADER: Final = np.dtype([("kind", "S1"), ("length", ">i4"), ("columns", ">u2")])
@@ -47,7 +55,11 @@ Framer = Callable[[Sequence[Cells]], bytes]
 
 
 def encode_rows(
-    batch: pa.RecordBatch, types: Sequence[PgType], formats: Sequence[int], frame: Framer | None = None
+    batch: pa.RecordBatch,
+    types: Sequence[PgType],
+    formats: Sequence[int],
+    frame: Framer | None = None,
+    zone: tzinfo = UTC,
 ) -> bytes:
     """Return a DataRow message for each row. Each column has a type and a format, which is 1 for binary. Blocks.
 
@@ -66,7 +78,7 @@ def encode_rows(
     columns: list[Any] = []
     for number, (column, kind, code) in enumerate(zip(batch.columns, types, formats, strict=True)):
         try:
-            columns.append(encode(column, kind, is_binary=bool(code)))
+            columns.append(encode(column, kind, is_binary=bool(code), zone=zone))
         except (ValueError, pa.ArrowNotImplementedError) as error:
             raise PostgresError(
                 SqlState.DATA_EXCEPTION,
@@ -76,12 +88,14 @@ def encode_rows(
     return build(columns)
 
 
-def _encode_values(column: Column, described: PgType, *, is_binary: bool) -> list[bytes | None]:
+def _encode_values(column: Column, described: PgType, *, is_binary: bool, zone: tzinfo) -> list[bytes | None]:
     if described.oid not in _VALUE_ENCODERS or from_arrow(column.type) is not described:
-        return _encode_column(column, described, is_binary=is_binary).to_pylist()
+        return _encode_column(column, described, is_binary=is_binary, zone=zone).to_pylist()
     if described.category == "D":
         column = cast_column(column, described, described).view(pa.int64())
     encode = _VALUE_ENCODERS[described.oid][is_binary]
+    if zone is not UTC and described is TIMESTAMPTZ and not is_binary:
+        encode = partial(format_local_timestamp, zone=zone)
     return [None if one is None else encode(one) for one in column.to_pylist()]
 
 
@@ -103,7 +117,7 @@ def frame_cells(columns: Sequence[Cells], kind: bytes = b"D") -> bytes:
     return get_bytes(concatenate(pack_numbers(headers), *parts, is_null_empty=True))
 
 
-def _encode_column(column: Column, described: PgType, *, is_binary: bool) -> Cells:
+def _encode_column(column: Column, described: PgType, *, is_binary: bool, zone: tzinfo) -> Cells:
     if isinstance(column, pa.DictionaryArray):
         column = column.dictionary_decode()
     if isinstance(column, pa.ExtensionArray):
@@ -114,15 +128,17 @@ def _encode_column(column: Column, described: PgType, *, is_binary: bool) -> Cel
     if described is TEXT:  # Every value has a text, and both formats of a text are the same.
         described, is_binary = actual, False
     if described.element is not None and actual.element is not None:
-        return _encode_arrays(column, described.element, is_binary=is_binary)
+        return _encode_arrays(column, described.element, is_binary=is_binary, zone=zone)
     cast = cast_column(column, actual, described)
+    if zone is not UTC and described is TIMESTAMPTZ and not is_binary:
+        return format_local_timestamps(cast, zone)
     return (PACKERS if is_binary else FORMATTERS)[described.oid](cast)
 
 
-def _encode_arrays(column: Column, element: PgType, *, is_binary: bool) -> Cells:
+def _encode_arrays(column: Column, element: PgType, *, is_binary: bool, zone: tzinfo) -> Cells:
     counts = pc.list_value_length(column).fill_null(0).to_numpy()
     offsets = np.concatenate(([0], np.cumsum(counts))).astype(np.int32)
-    elements = _encode_column(column.flatten(), element, is_binary=is_binary)
+    elements = _encode_column(column.flatten(), element, is_binary=is_binary, zone=zone)
 
     def join(cells: Cells, separator: bytes) -> Cells:
         return pc.binary_join(pa.ListArray.from_arrays(offsets, cells, mask=column.is_null()), separator)

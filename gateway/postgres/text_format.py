@@ -146,13 +146,15 @@ def format_local_timestamps(column: Column, zone: tzinfo) -> Cells:
     is_usual = (ends_s[:, 0] == ends_s[:, 1]) & (days > _FIRST_DAY) & (days < _END_DAY - 1)
     shifts = pa.array(ends_s[positions, 0] * is_usual[positions], pa.duration("s"))
     suffixes = pa.array(map(format_offset, ends_s[:, 0].tolist()), pa.binary()).take(positions)
-
-    def format_one(us: int) -> bytes:
-        offset_s = 0 if abs(us) == INFINITE_US else _find_offset_s(us, zone)
-        return format_timestamp(us + offset_s * 1_000_000, zone=format_offset(offset_s))
-
     cells = concatenate(_trim_fractions(pc.add(column, shifts)), suffixes)
-    return replace_cells(cells, ~is_usual[positions], column.view(pa.int64()), format_one)
+    return replace_cells(
+        cells, ~is_usual[positions], column.view(pa.int64()), partial(format_local_timestamp, zone=zone)
+    )
+
+
+def format_local_timestamp(us: int, zone: tzinfo) -> bytes:
+    offset_s = 0 if abs(us) == INFINITE_US else _find_offset_s(us, zone)
+    return format_timestamp(us + offset_s * 1_000_000, zone=format_offset(offset_s))
 
 
 def _find_offset_s(us: int, zone: tzinfo) -> int:

@@ -1,4 +1,4 @@
-"""Constant folding of timestamp and interval expressions, with the results that DuckDB gives in UTC.
+"""Constant folding of timestamp and interval expressions, with the results that DuckDB gives in the session's zone.
 
 This needs no round trip to the SQL worker. The functions return None for any expression that only DuckDB can evaluate.
 """
@@ -12,6 +12,7 @@ from typing import Final
 from store.model.events import ALL_TIME, TimeRange
 
 from .syntax_tree import Json, get_node, get_nodes, get_text
+from .time_macros import TO_INSTANT
 
 UNITS_US: Final = {
     "to_microseconds": 1,
@@ -68,25 +69,28 @@ class StatementInputs:
 NO_INPUTS: Final = StatementInputs(None)
 
 
-def fold_timestamp_us(expression: Json, inputs: StatementInputs) -> int | None:
-    """Evaluate a constant timestamp expression to microseconds since the epoch, or return None if unsupported."""
+def fold_timestamp_us(expression: Json, inputs: StatementInputs, local: tzinfo | None = None) -> int | None:
+    """Evaluate a constant timestamp expression to microseconds since the epoch, or return None if unsupported.
+
+    A result without a time zone is in the zone `local`, by default the session's.
+    """
+    local = local or inputs.zone
     match expression.get("class"):
         case "CONSTANT":
-            return _parse_text_us(read_text(expression, inputs), TIMESTAMP_PATTERN)
+            return _parse_text_us(read_text(expression, inputs), TIMESTAMP_PATTERN, local)
         case "PARAMETER":
             value = inputs.parameters.get(get_text(expression, "identifier"))
             if isinstance(value, datetime):
-                return _to_epoch_us(value)
-            return _parse_text_us(read_text(expression, inputs), TIMESTAMP_PATTERN)
+                return _to_epoch_us(value, local)
+            return _parse_text_us(read_text(expression, inputs), TIMESTAMP_PATTERN, local)
         case "CAST":
             pattern, child = _LITERAL_PATTERNS.get(get_cast_type(expression)), get_node(expression, "child")
-            if pattern is None:
-                return None
-            if (text := read_text(child, inputs)) is not None:
-                return _parse_text_us(text, pattern)
-            return None if pattern is _DATE else fold_timestamp_us(child, inputs)
+            if pattern in {_DATE, _LOCAL} and pattern and (text := read_text(child, inputs)) is not None:
+                return _parse_text_us(text.removesuffix("Z") if pattern.fullmatch(text) else None, pattern, local)
+            is_kept = pattern is TIMESTAMP_PATTERN or (pattern is _LOCAL and inputs.zone is UTC)
+            return fold_timestamp_us(child, inputs) if is_kept else None
         case _:
-            return _fold_function_us(expression, inputs)
+            return _fold_function_us(expression, inputs, local)
 
 
 def fold_interval_us(expression: Json, inputs: StatementInputs = NO_INPUTS) -> int | None:
@@ -98,9 +102,9 @@ def fold_interval_us(expression: Json, inputs: StatementInputs = NO_INPUTS) -> i
     return us if us is not None and us < INTERVAL_US_MAX else None
 
 
-def fold_days(expression: Json) -> int | None:
+def fold_days(expression: Json, inputs: StatementInputs = NO_INPUTS) -> int | None:
     """Evaluate an interval that is written in days or weeks to microseconds, or return None."""
-    us = _fold_interval(expression, {name: UNITS_US[name] for name in ("to_days", "to_weeks")}, NO_INPUTS)
+    us = _fold_interval(expression, {name: UNITS_US[name] for name in ("to_days", "to_weeks")}, inputs)
     return us if us is not None and us < INTERVAL_US_MAX else None
 
 
@@ -144,21 +148,43 @@ def _strip_casts(value: Json) -> Json:
             return value
 
 
-def _fold_function_us(expression: Json, inputs: StatementInputs) -> int | None:
+def _fold_function_us(expression: Json, inputs: StatementInputs, local: tzinfo) -> int | None:
     name, arguments = get_text(expression, "function_name"), get_arguments(expression)
     if name == "now" and not arguments:
         return inputs.now_us
-    if name in _FROM_EPOCH_US and len(arguments) == 1:
+    if name == TO_INSTANT and len(arguments) == 1:
+        return fold_timestamp_us(arguments[0], inputs, UTC)
+    if name in _FROM_EPOCH_US and len(arguments) == 1 and (local is UTC or name == "to_timestamp"):
         kind, text = inputs.read_literal(arguments[0])
         us = int(text) * _FROM_EPOCH_US[name] if kind == "INTEGER" and text.isdigit() and len(text) < 20 else None
         return us if us is not None and us < INTERVAL_US_MAX else None
     # The type of text depends on the other operand.
     if name not in {"+", "-"} or len(arguments) != 2 or any(read_text(one, inputs) is not None for one in arguments):
         return None
-    instant, length = fold_timestamp_us(arguments[0], inputs), fold_interval_us(arguments[1], inputs)
+    return _fold_shift_us(arguments[0], arguments[1], 1 if name == "+" else -1, inputs, local)
+
+
+def _fold_shift_us(time: Json, interval: Json, sign: int, inputs: StatementInputs, local: tzinfo) -> int | None:
+    """Add an interval to a time. Hours added to a zoned time are exact, and anything else moves the local clock."""
+    instant, length = fold_timestamp_us(time, inputs, local), fold_interval_us(interval, inputs)
     if instant is None or length is None:
         return None
-    return instant + length if name == "+" else instant - length
+    while time.get("function_name") in {"+", "-"}:
+        time = get_arguments(time)[0]
+    is_zoned = (
+        time.get("function_name") in {"now", "to_timestamp", TO_INSTANT}
+        or _LITERAL_PATTERNS.get(get_cast_type(time)) is TIMESTAMP_PATTERN
+    )
+    is_zoned |= getattr(inputs.parameters.get(get_text(time, "identifier")), "tzinfo", None) is not None
+    if inputs.zone is UTC or (is_zoned and fold_days(interval, inputs) is None):
+        return instant + sign * length
+    zone = inputs.zone if is_zoned else local
+    try:
+        return _to_epoch_us(
+            (_EPOCH + instant * _MICROSECOND).astimezone(zone).replace(tzinfo=None) + sign * length * _MICROSECOND, zone
+        )
+    except OverflowError:
+        return None
 
 
 def read_text(expression: Json, inputs: StatementInputs) -> str | None:
@@ -180,19 +206,21 @@ def repair_offset(text: str, patterns: Iterable[str] = OFFSET_REPAIRS) -> str:
     return text
 
 
-def _parse_text_us(text: str | None, pattern: re.Pattern[str]) -> int | None:
+def _parse_text_us(text: str | None, pattern: re.Pattern[str], local: tzinfo) -> int | None:
     if text is None or pattern.fullmatch(text) is None:
         return None
     try:
         timestamp = datetime.fromisoformat(repair_offset(text))
     except ValueError:
         return None
-    return _to_epoch_us(timestamp)
+    return _to_epoch_us(timestamp, local)
 
 
-def _to_epoch_us(timestamp: datetime) -> int:
-    """Convert a datetime to microseconds since the epoch. A naive datetime is taken as UTC."""
-    return ((timestamp if timestamp.tzinfo else timestamp.replace(tzinfo=UTC)) - _EPOCH) // _MICROSECOND
+def _to_epoch_us(timestamp: datetime, local: tzinfo) -> int | None:
+    """Convert a datetime to microseconds since the epoch, unless it is naive and a clock change repeats or skips it."""
+    if timestamp.tzinfo is None and local.utcoffset(timestamp) != local.utcoffset(timestamp.replace(fold=1)):
+        return None
+    return ((timestamp if timestamp.tzinfo else timestamp.replace(tzinfo=local)) - _EPOCH) // _MICROSECOND
 
 
 def cover_ranges(left: TimeRange, right: TimeRange) -> TimeRange:

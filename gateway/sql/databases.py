@@ -128,7 +128,7 @@ def _open(folders: Iterable[Path], config: dict[str, str | int], spill: Path | N
         ("allowed_directories", f"[{', '.join(quote_literal(f'{folder}/') for folder in folders)}]"),
         ("temp_directory", quote_literal(str(spill or ""))),
         (SPILL_LIMIT, quote_literal("0B")),
-        ("allowed_configs", f"[{quote_literal(SPILL_LIMIT)}]"),
+        ("allowed_configs", f"[{quote_literal(SPILL_LIMIT)}, 'TimeZone']"),
         ("parquet_metadata_cache", "true"),
         # DuckDB takes a streamed table for a single row, and would join it in quadratic time.
         ("asof_loop_join_threshold", "0"),

@@ -3,7 +3,8 @@
 DuckDB drops the UTC offset of text that it converts to TIMESTAMP_NS, does not compare that type with a zoned time, and
 takes it for a local time in AT TIME ZONE. Its zoned type for nanoseconds supports almost no functions. So the column
 keeps its type, and the operands and arguments around it are converted. No result column changes its type, except that
-AT TIME ZONE gives a local time, as for `_ts`.
+AT TIME ZONE gives a local time, as for `_ts`. In every session the column shows UTC, and so is a time without a zone
+that is compared with it.
 
 The binder knows the types of plain columns. Any other operand is a point in time if DuckDB would give it a time zone
 once the attributes had one. A second plan, with casts that let DuckDB bind it, shows which of those have nanoseconds.
@@ -12,7 +13,9 @@ once the attributes had one. A second plan, with casts that let DuckDB bind it, 
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
+import re
 from collections.abc import Mapping
+from datetime import UTC
 from functools import partial
 from typing import Final
 
@@ -29,11 +32,12 @@ from .expressions import (
     list_alike,
     make_call,
     make_cast,
+    make_string,
     wrap,
 )
 from .fields.uses import list_stored
-from .syntax_tree import Json, get_bare_name
-from .time_macros import TO_BOUND, TO_NANOSECONDS
+from .syntax_tree import Json, get_bare_name, get_node, get_text
+from .time_macros import TO_BOUND, TO_INSTANT, TO_NANOSECONDS, ZONE_SUFFIX
 
 _IN_MICROSECONDS: Final = frozenset({
     "-", "age", "date_diff", "date_sub", "date_trunc", "datediff", "datesub", "datetrunc", "epoch_ms", "epoch_us",
@@ -77,12 +81,34 @@ def convert_times(draft: Draft) -> bool:
     if not names or (draft.statement.columns is not None and names.isdisjoint(draft.statement.columns)):
         return False
     uses = [one for one in draft.binding.expressions if list_operands(one)]
+    if is_local := draft.inputs.zone is not UTC:  # A cast then shifts its operand as AT TIME ZONE does.
+        casts = filter(is_zoned_cast, draft.binding.expressions)
+        uses += [make_call("timezone", make_string(""), get_node(one, "child")) for one in casts]
     times = _find_times(uses, draft)
+    groups = [own for own in map(list_operands, uses) if is_local and not times.keys().isdisjoint(map(id, own))]
     changes = [change for one in uses for change in _list_changes(one, times, draft.inputs)]
     for operand, target in changes:
-        is_macro = target in {TO_BOUND, TO_NANOSECONDS}
+        is_macro = target in {TO_BOUND, TO_INSTANT, TO_NANOSECONDS}
         wrap(operand, partial(make_call, target) if is_macro else partial(make_cast, type_name=target))
-    return bool(changes)
+    return _convert_mixed(groups, times, draft) or bool(changes)
+
+
+def _convert_mixed(groups: list[list[Json]], times: Mapping[int, bool], draft: Draft) -> bool:
+    """Give a zone to the times that meet a zoned one, because DuckDB would take them for local times."""
+    if not (groups := [own for own in groups if TO_BOUND not in map(get_function, own)]):
+        return False
+    draft.current_binding = None
+    types = draft.find_types(one for own in groups for one in own)
+    zoned = {name for name, one in draft.inputs.parameters.items() if getattr(one, "tzinfo", None)}
+    mixed = [own for own in groups if any(types.get(id(one)) == ZONED or one.get("identifier") in zoned for one in own)]
+    plain = [one for own in mixed for one in own if id(one) in times and types.get(id(one)) == "TIMESTAMP"]
+    for one in plain:
+        wrap(one, partial(make_call, TO_INSTANT))
+    return bool(plain)
+
+
+def is_zoned_cast(expression: Json) -> bool:
+    return get_text(get_node(expression, "type_expr"), "type_name").upper() in {ZONED, "TIMESTAMPTZ", "TIMESTAMPTZ_NS"}
 
 
 def _find_times(uses: list[Json], draft: Draft) -> dict[int, bool]:
@@ -128,20 +154,20 @@ def _list_changes(use: Json, times: Mapping[int, bool], inputs: StatementInputs)
     """Return the operands of an expression that need a conversion, each with its macro or its type."""
     name, operands = get_function(use), list_operands(use)
     own, others = [one for one in operands if id(one) in times], [one for one in operands if id(one) not in times]
+    zoned, suffix = ("TIMESTAMPTZ", ".") if inputs.zone is UTC else (TO_INSTANT, ZONE_SUFFIX)
     if name == "timezone":
         # `AT TIME ZONE 'UTC'` is the usual way to give such a time its zone, and is right as it is.
         is_shifted = len(operands) == 2 and (get_string(operands[0]) or "").upper() != "UTC"
-        return [(one, "TIMESTAMPTZ") for one in own if is_shifted]
+        return [(one, zoned) for one in own if is_shifted]
     if name == "time_bucket" and len(operands) == 3 and read_text(operands[2], inputs) is not None:
-        return [(one, "TIMESTAMPTZ") for one in own]
+        return [(one, zoned) for one in own]
     if name in _IN_MICROSECONDS:
         return [(one, "TIMESTAMP") for one in own if times[id(one)]]
     if any(times[id(one)] for one in own):
         known = [one for one in operands if one["class"] != "PARAMETER" or one["identifier"] in inputs.parameters]
         return [(one, TO_NANOSECONDS if _is_choice(use) else TO_BOUND) for one in known if not times.get(id(one))]
-    return [
-        (one, "TIMESTAMPTZ") for one in others if own and not _is_choice(use) and read_text(one, inputs) is not None
-    ]
+    texts = [one for one in others if own and re.search(suffix, read_text(one, inputs) or "")]
+    return [(one, "TIMESTAMPTZ") for one in texts if not _is_choice(use)]
 
 
 def list_operands(use: Json) -> list[Json]:

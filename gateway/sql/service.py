@@ -13,6 +13,7 @@ import time
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
+from datetime import UTC, tzinfo
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -41,7 +42,7 @@ from ..history.worker_pool import HistorySettings, HistoryWorkerPool
 from .binder import bind_names
 from .bindings import Binding, HiddenName
 from .bound_plan import create_empty_table
-from .constant_times import NO_INPUTS, StatementInputs, cover_ranges
+from .constant_times import StatementInputs, cover_ranges
 from .direct_queries import build_direct_plan, stream_rows, try_collect_rows
 from .draft import Draft, Purpose
 from .engine import SqlEngine
@@ -53,6 +54,7 @@ from .fields.resolver import FieldResolver
 from .fields.source import MisfitError, get_filtered_plan
 from .information_schema import build_listing, list_readable_topics
 from .latest_tables import find_latest_warnings, open_latest_tables, select_tables
+from .local_times import reject_local_times
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows
@@ -71,6 +73,7 @@ from .pushdown.plans import EVENT_ORDER, NotPushableError
 from .pushdown.rewriting import compute_constant
 from .pushdown.rules import plan_whole_statement
 from .pushdown.table_filters import TableFilters
+from .quoting import quote_literal
 from .result_schema import (
     Parameters,
     SqlPlan,
@@ -119,19 +122,19 @@ class SqlService:
         requester: Requester | None,
         *,
         is_announced: bool = False,
-        is_step: bool = False,
+        step_zone: tzinfo | None = None,
         dialect: PostgresDialect | None = None,
     ) -> BatchedResult:
         """Plan and start a SQL statement, and return its result as a stream of Arrow batches.
 
         `requester` is None for the program that embeds the node, which may read every topic. `is_announced` means that
         the client has the schema from `plan`, so a value that would widen an undeclared field fails the statement.
-        `dialect` is the session of a PostgreSQL client. `is_step` marks the query of a stored materialized view.
+        `dialect` is the session of a PostgreSQL client. Only the query of a materialized view has a `step_zone`.
 
         Raises: InvalidQueryError, QueryTooLargeError, TimedOutError, ForbiddenError, SqlMissingError, and any error of
         a query on one of the statement's topics.
         """
-        start = partial(self._start_statement, text, parameters, requester, dialect, is_step=is_step)
+        start = partial(self._start_statement, text, parameters, requester, dialect, step_zone=step_zone)
         ticket = get_ticket()
 
         async def begin() -> BatchedResult:
@@ -153,12 +156,15 @@ class SqlService:
         requester: Requester | None,
         dialect: PostgresDialect | None,
         *,
-        is_step: bool,
+        step_zone: tzinfo | None,
         is_exhaustive: bool = False,
     ) -> BatchedResult:
         """`is_exhaustive` checks the types of undeclared fields against all records of the time range."""
-        inputs, executor = _make_inputs(parameters), StatementExecutor(self._engine, self._turns)
-        request = _Request(Purpose.STEP if is_step else Purpose.RUN, inputs, requester, executor, is_exhaustive)
+        inputs, executor = (
+            _make_inputs(parameters, dialect, step_zone or UTC),
+            StatementExecutor(self._engine, self._turns),
+        )
+        request = _Request(Purpose.STEP if step_zone else Purpose.RUN, inputs, requester, executor, is_exhaustive)
         try:
             analyzed = None
             plans = self._select_plans(text, dialect)
@@ -201,7 +207,7 @@ class SqlService:
         if dialect and not parameters and (schema := self._find_direct_schema(text, requester, dialect)) is not None:
             return SqlPlan(schema, [])
         with closing(StatementExecutor(self._engine, self._turns)) as executor, reject_deep_statements():
-            request = _Request(Purpose.DESCRIBE, _make_inputs(parameters or ()), requester, executor)
+            request = _Request(Purpose.DESCRIBE, _make_inputs(parameters or (), dialect), requester, executor)
             analyzed = await self._parse_statement(text, requester, executor, request.inputs, dialect=dialect)
             draft = (await self._open(analyzed, request)).draft
             with _explain_errors(draft):
@@ -224,11 +230,15 @@ class SqlService:
 
         def change_and_format(connection: SqlConnection) -> tuple[T, str]:
             run_passes(draft)
-            result = change(draft, Constants(NO_INPUTS, partial(compute_constant, connection, self._parser)))
+            result = change(
+                draft,
+                Constants(replace(draft.inputs, now_us=None), partial(compute_constant, connection, self._parser)),
+            )
             return result, self._parser.format_sql(connection, draft.tree)
 
         with closing(StatementExecutor(self._engine, self._turns)) as executor:
-            draft = (await self._open(analyzed, _Request(Purpose.DEFINE, _make_inputs(()), requester, executor))).draft
+            request = _Request(Purpose.DEFINE, _make_inputs((), analyzed.dialect), requester, executor)
+            draft = (await self._open(analyzed, request)).draft
             return await executor.run(change_and_format)
 
     def _find_direct_schema(self, text: str, requester: Requester | None, dialect: PostgresDialect) -> pa.Schema | None:
@@ -244,7 +254,7 @@ class SqlService:
             return None
         self._check_access(requester, [plan.topic])
         try:
-            bind_plan(plan.select, Constants(replace(_make_inputs(()), literals=literals)))
+            bind_plan(plan.select, Constants(replace(_make_inputs((), dialect), literals=literals)))
         except NotPushableError:
             return None  # DuckDB reports the invalid literal.
         return plan.schema
@@ -299,8 +309,12 @@ class SqlService:
         if plan.parameters != inputs.parameters.keys():
             return None
         try:
-            bound = bind_plan(plan.select, Constants(StatementInputs(inputs.now_us, inputs.parameters, literals)))
+            bound = bind_plan(
+                plan.select, Constants(StatementInputs(inputs.now_us, inputs.parameters, literals, inputs.zone))
+            )
         except NotPushableError:
+            return None
+        if bound.has_local_days:
             return None
         check_access = partial(self._check_access, requester, [plan.topic])
         check_access()
@@ -403,6 +417,8 @@ class SqlService:
         if purpose is Purpose.RUN and not statement.explain_prefix and draft.has_quoted_numbers():
             draft.orders_quoted_numbers = await executor.run(lambda _: OrderCheck(draft, binding).watch_shapes())
             executor.use_sandbox(msgspec.structs.replace(sandbox, is_serial=draft.orders_quoted_numbers))
+        if inputs.zone is not UTC:
+            await executor.run(lambda one: one.run(f"SET SESSION TimeZone = {quote_literal(str(inputs.zone))}"))
         draft.listings = await self._open_listings(analyzed, request)
         return _OpenStatement(draft, filters, snapshots, topics)
 
@@ -513,6 +529,8 @@ class SqlService:
     ) -> dict[str, PlannedMatch]:
         """Plan the MATCH_RECOGNIZE clauses of a statement. Raises: InvalidQueryError, ForbiddenError."""
         now_ms = (inputs.now_us or 0) // 1_000
+        for clause in clauses.values() if inputs.zone is not UTC else ():
+            reject_local_times(clause)
         with self._hide_missing_topics(requester):
             return {name: plan_match(one, self._node, requester, now_ms) for name, one in clauses.items()}
 
@@ -692,8 +710,10 @@ def _keep_nanoseconds(parameters: Parameters, draft: Draft) -> Parameters:
     return [format_nanoseconds(one) or one for one in parameters]
 
 
-def _make_inputs(parameters: Parameters) -> StatementInputs:
-    return StatementInputs(time.time_ns() // 1_000, _name_parameters(parameters))
+def _make_inputs(parameters: Parameters, dialect: PostgresDialect | None, zone: tzinfo = UTC) -> StatementInputs:
+    return StatementInputs(
+        time.time_ns() // 1_000, _name_parameters(parameters), zone=dialect.zone if dialect else zone
+    )
 
 
 def _name_parameters(parameters: Parameters) -> Mapping[str, object]:

@@ -1,6 +1,7 @@
 """Accepts PostgreSQL's UTC offsets that DuckDB rejects: after a space, or with a one-digit hour as in `-8` and `-800`.
 
-Only text that becomes a zoned time is changed, so a comparison of two texts keeps its meaning.
+It also resolves the name of a zone in a constant. Only text that becomes a zoned time is changed, so a comparison of
+two texts keeps its meaning.
 """
 
 from copy import deepcopy
@@ -8,15 +9,19 @@ from functools import partial
 
 from .constant_times import OFFSET_REPAIRS, get_arguments, read_text, repair_offset
 from .draft import Draft
-from .expressions import get_function, is_constant, make_call, make_cast, make_string, replace_node, wrap
-from .nanosecond_times import ZONED, list_operands
-from .syntax_tree import Json, get_node, get_text
+from .expressions import get_function, is_constant, make_call, make_cast, make_string, wrap
+from .local_times import replace_text, resolve_zone_suffix
+from .nanosecond_times import ZONED, is_zoned_cast, list_operands
+from .syntax_tree import Json, get_node
 from .time_macros import TO_BOUND, TO_NANOSECONDS
 
 
 def accept_spaced_offsets(draft: Draft) -> bool:
+    def repair(text: str) -> str:
+        return resolve_zone_suffix(repair_offset(text), draft)
+
     def needs_repair(operand: Json) -> bool:
-        return (text := read_text(operand, draft.inputs)) is not None and repair_offset(text) != text
+        return (text := read_text(operand, draft.inputs)) is not None and repair(text) != text
 
     def is_time(operand: Json, *, is_plain: bool) -> bool:
         columns = draft.binding.list_origins(operand) if is_plain else draft.binding.list_inputs(operand)
@@ -31,8 +36,9 @@ def accept_spaced_offsets(draft: Draft) -> bool:
     texts = [one for one in explicit if needs_repair(one) or types.get(id(one)) == "VARCHAR"]
     casts = {id(get_node(use, "child")): use for use in draft.binding.expressions if use["class"] == "CAST"}
     for one in [*texts, *implicit]:
-        if one["class"] == "CONSTANT":
-            replace_node(one, make_string(repair_offset(read_text(one, draft.inputs) or "")))
+        text = read_text(one, draft.inputs) or ""
+        if one["class"] == "CONSTANT" or repair(text) != repair_offset(text):
+            replace_text(one, repair(text))
         elif one["class"] == "COLUMN_REF" and id(one) in casts:
             wrap(casts[id(one)], _make_lazy_repair)
         else:
@@ -56,6 +62,6 @@ def _make_lazy_repair(cast: Json) -> Json:
 
 
 def _list_converted(use: Json) -> list[Json]:
-    if get_text(get_node(use, "type_expr"), "type_name").upper() in {ZONED, "TIMESTAMPTZ", "TIMESTAMPTZ_NS"}:
+    if is_zoned_cast(use):
         return [get_node(use, "child")]
     return get_arguments(use) if get_function(use) in {TO_BOUND, TO_NANOSECONDS} else []

@@ -8,6 +8,13 @@ TO_NANOSECONDS: Final = "utc_nanoseconds"
 """Converts any time to TIMESTAMP_NS in UTC. Unlike a cast, it respects the UTC offset of text."""
 TO_BOUND: Final = "nanosecond_bound"
 """Does the same for a comparison. A finite time beyond the range of TIMESTAMP_NS becomes the nearest end of it."""
+TO_INSTANT: Final = "utc_instant"
+"""Converts a time to TIMESTAMPTZ. Unlike a cast, it reads one without a zone as UTC in every session."""
+LOCAL_HOUR: Final = "local_hour"
+"""Replaces `date_trunc('hour', x)`, which merges the two hours that have the same name when clocks go back."""
+ZONE_SUFFIX: Final = ":[0-9.]+ *[-+A-Za-z]"
+"""Matches within the text of a time that has a UTC offset or a zone."""
+_IS_ZONED: Final = "typeof(x) IN ('TIMESTAMP WITH TIME ZONE', 'TIMESTAMPTZ_NS')"
 _SORT_KEY: Final = "create_sort_key(t, 'asc nulls last', p, 'asc nulls last', o, 'asc nulls last')"
 _ANY_KEY: Final = f"(t, p, o) AS CASE WHEN t IS NOT NULL THEN {_SORT_KEY} END"
 _INFINITE_US: Final = f"CASE WHEN t > 'epoch' THEN {(1 << 63) - 1} WHEN t < 'epoch' THEN {1 - (1 << 63)} END"
@@ -16,7 +23,11 @@ _POSITION: Final = "coalesce((p::BIGINT << 49) | o, 0)"
 time that an outer join has taken from its other side."""
 _NUMBER_KEY: Final = f"(coalesce(epoch_us(t), {_INFINITE_US})::HUGEINT * {1 << 64}) | {_POSITION}"
 """Cheaper than a sort key."""
-_FROM_TEXT: Final = "x::VARCHAR::TIMESTAMPTZ_NS::TIMESTAMP_NS"
+_NANOSECONDS: Final = (
+    "CASE WHEN typeof(x) = 'TIMESTAMP WITH TIME ZONE' THEN timezone('UTC', x::TIMESTAMPTZ)::TIMESTAMP_NS"
+    f" WHEN typeof(x) IN ('VARCHAR', 'TIMESTAMPTZ_NS') AND regexp_matches(x::VARCHAR, '{ZONE_SUFFIX}')"
+    " THEN make_timestamp_ns(epoch_ns(x::VARCHAR::TIMESTAMPTZ_NS)) ELSE x::TIMESTAMP_NS END"
+)
 _LAST_NS: Final = (1 << 63) - 2
 _SATURATED: Final = (
     f"CASE WHEN epoch_us(x::TIMESTAMPTZ) > {_LAST_NS // 1_000} THEN make_timestamp_ns({_LAST_NS})"
@@ -25,6 +36,8 @@ _SATURATED: Final = (
 )
 TIME_MACROS: Final = (
     f"CREATE MACRO {EVENT_KEY}(t TIMESTAMPTZ, p, o) AS {_NUMBER_KEY}, (t TIMESTAMP, p, o) AS {_NUMBER_KEY}, {_ANY_KEY}",
-    f"CREATE MACRO {TO_NANOSECONDS}(x) AS CASE typeof(x) WHEN 'VARCHAR' THEN {_FROM_TEXT} ELSE x::TIMESTAMP_NS END",
+    f"CREATE MACRO {TO_NANOSECONDS}(x) AS {_NANOSECONDS}",
+    f"CREATE MACRO {TO_INSTANT}(x) AS if({_IS_ZONED}, x::TIMESTAMPTZ, timezone('UTC', x::TIMESTAMP))",
+    f"CREATE MACRO {LOCAL_HOUR}(unit, x) AS date_trunc('minute', x) - to_minutes(ifnull(minute(x), 0))",
     f"CREATE MACRO {TO_BOUND}(x) AS {_SATURATED}",
 )

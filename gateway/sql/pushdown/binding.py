@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Sequence
-from datetime import tzinfo
+from datetime import UTC, tzinfo
 from typing import Final, NamedTuple, TypedDict
 
 from store.errors import InvalidQueryError, InvalidTimeError
@@ -25,7 +25,7 @@ from .plans import (
     TimeWindow,
     WindowWidth,
 )
-from .windows import WEEK_MS
+from .windows import HOUR_MS, WEEK_MS
 
 ORIGIN_OFFSET_MONTHS: Final = 360
 """The months between 1970, the store's origin for month windows, and 2000, the origin of `time_bucket`."""
@@ -44,6 +44,11 @@ class BoundSelect(NamedTuple):
     query: AggregateQuery | EventsQuery
     limit: int | None
     offset: int
+
+    @property
+    def has_local_days(self) -> bool:
+        """Whether DuckDB must confirm the windows (`time_zones.py`)."""
+        return isinstance(self.query, AggregateQuery) and self.query.zone is not None and self.query.every_ms != HOUR_MS
 
 
 class _Windows(TypedDict, total=False):
@@ -179,6 +184,10 @@ def bind_window(window: TimeWindow, constants: Constants) -> _Windows:
     width = window.width
     if not isinstance(width, WindowWidth):
         width = constants.evaluate_width(width, has_zone=bool(window.zone))
+    if window.is_local is not False and constants.inputs.zone is not UTC and (width.ms or DAY_MS) >= HOUR_MS:
+        if window.is_local is None:
+            raise NotPushableError("GROUP BY has windows both in UTC and in the session's time zone")
+        window = window._replace(zone=str(constants.inputs.zone))
     try:
         zone = load_zone(window.zone) if window.zone else None
     except (InvalidQueryError, InvalidTimeError) as error:
@@ -190,6 +199,6 @@ def bind_window(window: TimeWindow, constants: Constants) -> _Windows:
     if width.ms is not None and width.ms > 0 and origin_us % 1_000 == 0 and abs(origin_us) < TIME_US_MAX:
         if zone is None:
             return _Windows(every_ms=width.ms, origin_ms=origin_us // 1_000 % width.ms)
-        if width.ms in {DAY_MS, WEEK_MS}:
+        if width.ms in {HOUR_MS, DAY_MS, WEEK_MS}:
             return _Windows(every_ms=width.ms, zone=zone)
     raise NotPushableError("the store aligns windows of this width differently")

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import UTC
 from decimal import Decimal
 from typing import Final, cast
 
@@ -66,7 +67,8 @@ class Constants:
             expression = arguments[0]
         precise = format_nanoseconds(self.inputs.parameters.get(get_text(expression, "identifier")))
         parts = _BELOW_MICROSECONDS.fullmatch(precise or read_text(expression, self.inputs) or "")
-        if (us := fold_timestamp_us(make_string(parts[1] + parts[3]) if parts else expression, self.inputs)) is None:
+        us = fold_timestamp_us(make_string(parts[1] + parts[3]) if parts else expression, self.inputs, UTC)
+        if us is None:
             ns = self._compute(f"SELECT epoch_ns({TO_BOUND}({{}}))", expression)
         else:
             ns = us * 1_000 + (int(parts[2].ljust(3, "0")) if parts else 0)

@@ -57,13 +57,15 @@ class TimeWindow(NamedTuple):
     """Tumbling windows within which an expression of `_ts` is constant.
 
     `origin` is a time in milliseconds or an expression, and `zone` is empty for UTC. `truncates` means that the
-    expression rounds toward 1970, so that it follows these windows only after that year.
+    expression rounds toward 1970, so that it follows these windows only after that year. `is_local` means that it
+    follows the calendar of the session's zone, and is None if only some of several expressions do.
     """
 
     width: WindowWidth | Json
     origin: int | Json
     zone: str = ""
     truncates: bool = False
+    is_local: bool | None = False
 
 
 @dataclass(frozen=True, slots=True)

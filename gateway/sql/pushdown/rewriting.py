@@ -64,7 +64,7 @@ class PushedTable:
         """The number of groups, for an aggregation."""
         self._query = partial(query_store, bound, scan)
         rows = self._query()
-        if isinstance(bound.query, AggregateQuery) and bound.query.zone is not None:
+        if isinstance(bound.query, AggregateQuery) and bound.has_local_days:
             [arrays] = rows.batches
             confirm_windows(bound.query, arrays[rows.fields.index(TIME)], connection)
             rows = rows._replace(batches=iter([arrays]))

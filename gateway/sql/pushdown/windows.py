@@ -12,10 +12,12 @@ from store.model.schema import AttributeType
 from store.model.time_zones import DAY_MS, find_transitions, try_year
 
 from ..constant_times import cover_ranges, fold_days, fold_interval_us, fold_months, get_arguments, get_cast_type
-from ..expressions import get_call_orders, get_function, get_integer, get_string, is_constant, is_plain_call
+from ..expressions import get_call_orders, get_function, get_integer, get_string, is_constant, is_plain_call, make_call
 from ..syntax_tree import Json, get_node, get_text
+from ..time_macros import TO_INSTANT
 from .plans import NotPushableError, Scope, TimeWindow, WindowWidth, find_column
 
+HOUR_MS: Final = 3_600_000
 WEEK_MS: Final = 7 * DAY_MS
 MONDAY_MS: Final = 946_857_600_000
 """Monday, 2000-01-03, the default origin of DuckDB's `time_bucket`."""
@@ -25,7 +27,7 @@ FACTOR_MAX: Final = 1 << 31
 UNITS: Final = {
     "second": TimeWindow(WindowWidth(1_000), MONDAY_MS),
     "minute": TimeWindow(WindowWidth(60_000), MONDAY_MS),
-    "hour": TimeWindow(WindowWidth(3_600_000), MONDAY_MS),
+    "hour": TimeWindow(WindowWidth(HOUR_MS), MONDAY_MS),
     "day": TimeWindow(WindowWidth(DAY_MS), MONDAY_MS),
     "week": TimeWindow(WindowWidth(WEEK_MS), MONDAY_MS),
     "month": TimeWindow(WindowWidth(months=1), MONDAY_MS),
@@ -43,14 +45,21 @@ _EPOCH_UNITS_US: Final = {"epoch": 1_000_000, "epoch_ms": 1_000}
 def find_window(expression: Json, scope: Scope) -> TimeWindow | None:
     """Return the windows within which an expression is constant, or None if it is not a known function of `_ts`."""
     function, arguments = _read_call(expression)
+    if function == "time_bucket" and len(arguments) > 1 and _is_time(arguments[1], scope):
+        return _read_time_bucket(arguments, scope)
+    if (unit := _find_unit(expression, scope)) is not None:
+        return unit._replace(is_local=not _is_precise(scope))
+    return _find_epoch_window(expression, scope)
+
+
+def _find_unit(expression: Json, scope: Scope) -> TimeWindow | None:
+    function, arguments = _read_call(expression)
     if get_cast_type(expression) == "DATE" and _is_time(get_node(expression, "child"), scope):
         return UNITS["day"]
     if function in DATE_PARTS and len(arguments) == 1 and _is_time(arguments[0], scope):
         return DATE_PARTS[function] if function not in {"dow", "doy"} else None
     if len(arguments) < 2 or not _is_time(arguments[1], scope):
-        return _find_epoch_window(expression, scope)
-    if function == "time_bucket":
-        return _read_time_bucket(arguments)
+        return None
     units = UNITS if function in START_FUNCTIONS else DATE_PARTS if function in {"date_part", "datepart"} else {}
     return units.get((get_string(arguments[0]) or "").lower()) if len(arguments) == 2 else None
 
@@ -70,11 +79,13 @@ def find_common_window(windows: Sequence[TimeWindow]) -> TimeWindow:
     """Return windows that divide all of the given ones. Raises: NotPushableError."""
     if len(windows) == 1:
         return windows[0]
-    units = [*UNITS.values()]
+    units, kinds = [*UNITS.values()], {one.is_local for one in windows}
+    windows = [one._replace(is_local=False) for one in windows]
     if not all(one in units for one in windows):
         raise NotPushableError("GROUP BY has several time windows")
     smallest = min(windows, key=units.index)
-    return UNITS["day"] if smallest == UNITS["week"] else smallest
+    common = UNITS["day"] if smallest == UNITS["week"] else smallest
+    return common._replace(is_local=kinds.pop() if len(kinds) == 1 else None)
 
 
 def find_epoch_unit_us(expression: Json, scope: Scope) -> int | None:
@@ -86,7 +97,7 @@ def find_epoch_unit_us(expression: Json, scope: Scope) -> int | None:
 
 
 def has_same_windows(zone: tzinfo, width_ms: int | None, span: TimeRange) -> bool:
-    """Return whether the store and DuckDB agree about a zone's days, weeks or months in the years of `span`.
+    """Return whether the store and DuckDB agree about a zone's hours, days, weeks or months around `span`.
 
     They disagree if a clock change occurs at midnight or crosses it. Also, a zone that crosses the date line skips a
     day, so DuckDB's weeks, which are counted from 2000, begin on another weekday.
@@ -94,6 +105,8 @@ def has_same_windows(zone: tzinfo, width_ms: int | None, span: TimeRange) -> boo
     if span.is_empty:
         return True
     changes = _find_clock_changes(zone, span)
+    if changes is not None and width_ms == HOUR_MS:
+        return not any((at_ms + one) % HOUR_MS for at_ms, *offsets_ms in changes for one in offsets_ms)
     if changes is None or any(
         len({(at_ms - 1 + before_ms) // DAY_MS, (at_ms + before_ms) // DAY_MS, (at_ms + after_ms) // DAY_MS}) > 1
         for at_ms, before_ms, after_ms in changes
@@ -110,14 +123,19 @@ def _read_call(expression: Json) -> tuple[str, list[Json]]:
     return (get_function(expression), get_arguments(expression)) if is_scalar else ("", [])
 
 
+def _is_precise(scope: Scope) -> bool:
+    return scope.clock is not None and scope.clock.kind is AttributeType.TIMESTAMP_NS
+
+
 def _is_time(expression: Json, scope: Scope) -> bool:
-    is_precise = scope.clock is not None and scope.clock.kind is AttributeType.TIMESTAMP_NS
-    if is_precise and get_cast_type(expression) in {"TIMESTAMP", "TIMESTAMPTZ"}:  # `convert_times` adds these.
+    if get_function(expression) == TO_INSTANT and len(arguments := get_arguments(expression)) == 1:
+        expression = arguments[0]
+    if _is_precise(scope) and get_cast_type(expression) in {"TIMESTAMP", "TIMESTAMPTZ"}:  # `convert_times` adds these.
         expression = get_node(expression, "child")
     return (column := find_column(expression, scope)) is not None and column.stored == scope.time
 
 
-def _read_time_bucket(arguments: Sequence[Json]) -> TimeWindow | None:
+def _read_time_bucket(arguments: Sequence[Json], scope: Scope) -> TimeWindow | None:
     width, _, *others = arguments
     if len(others) > 1 or not all(map(is_constant, (width, *others))):
         return None
@@ -125,6 +143,8 @@ def _read_time_bucket(arguments: Sequence[Json]) -> TimeWindow | None:
     window = TimeWindow(_fold_width(width, has_zone=bool(zone)) or width, MONDAY_MS, zone)
     if zone or not others:
         return window
+    if _is_precise(scope) and get_cast_type(others[0]).startswith(("TIMESTAMP", "DATE")):
+        return window._replace(origin=make_call(TO_INSTANT, others[0]))
     return window._replace(origin=others[0]) if get_cast_type(others[0]) else None
 
 

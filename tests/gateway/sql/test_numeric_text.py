@@ -1,5 +1,6 @@
 """Text that meets a number keeps its fraction, or the statement fails."""
 
+from datetime import UTC
 from decimal import Decimal
 
 import pytest
@@ -93,7 +94,7 @@ async def test_the_step_of_a_stored_materialized_view_keeps_its_meaning(tmp_path
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", VALUES, schema=SCHEMA)
         result = await topics.sql.query(
-            "SELECT coalesce(qty, '0.5') AS n FROM t WHERE qty = '6.5'", (), None, is_step=True
+            "SELECT coalesce(qty, '0.5') AS n FROM t WHERE qty = '6.5'", (), None, step_zone=UTC
         )
         assert [row async for batch in result.batches for row in batch.to_pylist()] == [{"n": 7}]
 

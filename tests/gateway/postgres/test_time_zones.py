@@ -1,0 +1,169 @@
+"""A session's zone in pruning, pushdown, output and materialized views. `reference/` compares its expressions."""
+
+import random
+from collections import Counter
+from datetime import UTC, datetime, timedelta
+from itertools import product
+from zoneinfo import ZoneInfo
+
+import duckdb
+import pyarrow as pa
+import pytest
+
+from gateway.materialized.statements import parse_view_statement
+from gateway.postgres.text_format import format_local_timestamps
+from gateway.sql.constant_times import StatementInputs, fold_timestamp_us
+from gateway.sql.postgres.dialect import PostgresDialect
+from store.errors import InvalidQueryError
+from tests.gateway.sql.test_time_pruning import parse_expression
+from tests.support.postgres_listener import postgres_listener
+from tests.support.view_node import ANYONE, START_MS, ViewNode, view_node
+
+BERLIN, HOUR = ZoneInfo("Europe/Berlin"), timedelta(hours=1)
+CHANGE = datetime(2023, 10, 29, 1, tzinfo=UTC)
+TIMES = [CHANGE + timedelta(minutes=25 * one) for one in range(-70, 70)]
+RANGE = "BETWEEN '2023-10-01T00:00:00Z' AND '2023-11-01T00:00:00Z'"
+GROUPS = {
+    "_ts::date": lambda local: local.date(),
+    "date_trunc('day', _ts)": lambda local: local.replace(hour=0, minute=0).astimezone(UTC),
+    "date_trunc('hour', _ts)": lambda local: local.replace(minute=0).astimezone(UTC),
+    "extract(hour FROM _ts)": lambda local: local.hour,
+    "time_bucket('1 day', _ts)": lambda local: local.astimezone(UTC).replace(hour=0, minute=0),
+    "floor(extract(epoch FROM _ts) / 7200) * 7200": lambda local: local.timestamp() // 7200 * 7200,
+    "floor(extract(epoch FROM time) / 7200) * 7200": lambda local: local.timestamp() // 7200 * 7200,
+    "time_bucket('3600.000s', time)": lambda local: local.astimezone(UTC).replace(minute=0, tzinfo=None),
+    "date_bin('1 day', time)": lambda local: local.astimezone(UTC).replace(hour=0, minute=0),
+    "date_bin('1 day', time, TIMESTAMP '2000-01-01')::date": lambda local: local.astimezone(UTC).date(),
+    "time::date": lambda local: local.astimezone(UTC).date(),
+}
+
+
+def make_dialect(zone):
+    return PostgresDialect("al", {"postgres_dialect": "postgresql", "TimeZone": zone})
+
+
+async def write_times(node):
+    await node.create_source("e", {"time": "timestamp(ns)", "n": "long"})
+    events = [
+        (int(one.timestamp()) * 1_000 - START_MS, {"time": int(one.timestamp()) * 10**9, "n": 7}) for one in TIMES
+    ]
+    await node.write(*events, topic="e")
+
+
+async def query(node, text, zone, values=()):
+    found = await node.sql.query(text, values, None, dialect=make_dialect(zone))
+    rows = [row.values() async for batch in found.batches for row in batch.to_pylist()]
+    rows = [tuple(one.astimezone(UTC) if getattr(one, "tzinfo", None) else one for one in row) for row in rows]
+    return rows, found.meta.plan["from_index"]
+
+
+def test_folded_times_are_those_of_duckdb():
+    texts = ("2023-10-28 02:30:00", "2023-10-28 12:00:00", "2023-10-29 02:30:00", "2023-03-25 12:00:00Z", "2023-03-26")
+    forms = ("TIMESTAMP '{}'", "TIMESTAMPTZ '{}'", "'{}'::TIMESTAMPTZ::TIMESTAMP", "DATE '{:.10}'")
+    shifts = ("", "+ INTERVAL 1 day", "+ INTERVAL '24 hours'", "- INTERVAL 1 hour + INTERVAL 30 hours")
+    expressions = [f"{form.format(text)} {shift}" for text, form, shift in product(texts, forms, shifts)]
+    folded = {one: fold_timestamp_us(parse_expression(one), StatementInputs(0, zone=BERLIN)) for one in expressions}
+    folded = {one: us for one, us in folded.items() if us is not None}
+    with duckdb.connect() as database:
+        database.execute("SET TimeZone = 'Europe/Berlin'")
+        row = database.execute(f"SELECT {', '.join(f'epoch_us(({one})::TIMESTAMPTZ)' for one in folded)}").fetchone()
+    assert folded == dict(zip(folded, row, strict=True))
+    assert len(folded) > 40
+
+
+def test_a_column_is_formatted_with_the_offset_of_each_time():
+    rng = random.Random(1)
+    times = [*TIMES, None, *(CHANGE + rng.randrange(-(10**7), 10**7) * HOUR for _ in range(50))]
+    expected = [one and str(one.astimezone(BERLIN)).removesuffix(":00").encode() for one in times]
+    assert format_local_timestamps(pa.array(times, pa.timestamp("us")), BERLIN).to_pylist() == expected
+
+
+@pytest.mark.parametrize(
+    "zones", [["Europe/Berlin"], pytest.param(["UTC", "Asia/Kolkata"], marks=pytest.mark.evidence)]
+)
+async def test_time_groups_are_pushed_down_in_each_zone(tmp_path, zones):
+    async with view_node(tmp_path) as node:
+        await write_times(node)
+        for zone, (group, compute) in product(zones, GROUPS.items()):
+            text = f"SELECT {group} AS g, count(*) FROM e WHERE time {RANGE} GROUP BY 1 ORDER BY 1"
+            expected = sorted(Counter(compute(one.astimezone(ZoneInfo(zone))) for one in TIMES).items())
+            assert await query(node, text, zone) == (expected, 1), (zone, group)
+
+
+async def test_filters_select_the_same_events_in_the_store_and_in_duckdb(tmp_path):
+    async with view_node(tmp_path) as node:
+        await write_times(node)
+        end = datetime(2023, 10, 29, 11, tzinfo=UTC)
+        for condition, *values in (
+            ("_ts < '2023-10-29 12:00'",),
+            ("_ts < TIMESTAMPTZ '2023-10-28 12:00' + INTERVAL '1 day'",),
+            ("_ts < $1", "2023-10-29 03:00:00 PST"),
+            ("_ts AT TIME ZONE $1 < '2023-10-29 03:00'", "PST"),
+            ("time < '2023-10-29 11:00'",),
+            ("time < '2023-10-29 03:00:00 PST'",),
+            ("time < TIMESTAMPTZ '2023-10-29 12:00'",),
+            ("time < $1 AND time = _ts AND _ts - time = INTERVAL '0 seconds'", end),
+            ("time::timestamptz < '2023-10-29 12:00'",),
+            ("time AT TIME ZONE 'Asia/Tokyo' < '2023-10-29 20:00'",),
+            ("date_trunc('minute', time) < '2023-10-29 11:00:00Z'",),
+            ("date_trunc('minute', time) < $1", end),
+        ):
+            for measure in ("count(*)", "count(DISTINCT _ts)"):
+                rows, _ = await query(node, f"SELECT {measure} FROM e WHERE {condition}", "Europe/Berlin", values)
+                assert rows == [(sum(one < end for one in TIMES),)], (measure, condition)
+        pattern = "SELECT count(*) FROM e MATCH_RECOGNIZE (ORDER BY _ts MEASURES a.n AS m"
+        pattern += " PATTERN (a) DEFINE a AS _ts < TIMESTAMP '{}')"
+        with pytest.raises(InvalidQueryError, match="UTC offset"):
+            await query(node, pattern.format("2023-10-29 12:00:00"), "Europe/Berlin")
+        assert (await query(node, pattern.format("2023-10-29 12:00:00+01:00"), "Europe/Berlin"))[0] == rows
+
+
+async def test_a_materialized_view_keeps_its_zone(tmp_path, monkeypatch):
+    async with view_node(tmp_path) as node:
+
+        async def create(name, text, zone="Europe/Berlin"):
+            statement = parse_view_statement(f"CREATE MATERIALIZED VIEW {name} AS {text}")
+            await node.views.execute(statement, ANYONE, make_dialect(zone))
+
+        await write_times(node)
+        await node.close_before(0, "e")
+        windows = "SELECT date_trunc('{}', _ts) AS began, count(*) AS n FROM e GROUP BY 1"
+        await create("hours", windows.format("hour"))
+        await create("v", "SELECT _ts, hour(_ts) AS n, _ts AS copy FROM e", "GMT-05:30")
+        for name, expected in (
+            ("hours", Counter(one.replace(minute=0) for one in TIMES).items()),
+            ("v", [(one, (one + 5.5 * HOUR).hour) for one in TIMES]),
+        ):
+            await node.catch_up(name)
+            assert await node.query(f"SELECT _ts, n FROM {name} ORDER BY 1") == [*expected]
+        for unit, zone in (("day", "Europe/Berlin"), ("hour", "Asia/Kolkata")):
+            with pytest.raises(InvalidQueryError, match="time_bucket"):
+                await create("other", windows.format(unit), zone)
+        await create("quarters", windows.replace("date_trunc", "time_bucket").format("15 minutes"), "Asia/Kolkata")
+        monkeypatch.setattr("gateway.materialized.definitions.ZONE_MIN_FORMAT", 99)
+        with pytest.raises(InvalidQueryError, match="data format"):
+            await create("other", windows.format("hour"))
+        await create("other", windows.format("hour"), "UTC")
+
+
+@pytest.mark.system
+async def test_a_prepared_statement_follows_the_settings(tmp_path):
+    async with postgres_listener(tmp_path) as served, await served.connect() as connection:
+        await write_times(ViewNode(served.node.node, served.sql))
+        notices = []
+        connection.add_notice_handler(lambda one: notices.append(one.message_primary))
+        for command, zone, expected in (
+            ("SET TIME ZONE 'asia/tokyo'", "UTC", b"00:10:00+00"),
+            ("SET postgres_dialect = postgresql", "Asia/Tokyo", b"00:00:00+09"),
+            ("BEGIN; SET LOCAL TimeZone = 'GMT-01:00'", "GMT-01:00", b"00:20:00+01"),
+            ("COMMIT; SET SESSION AUTHORIZATION DEFAULT; SET ROLE NONE", "Asia/Tokyo", b"00:00:00+09"),
+            ("RESET ALL; SET enable_sort = off; SET app.user = 'al'", "UTC", b"00:10:00+00"),
+        ):
+            await connection.execute(command)
+            found = await connection.execute("SELECT min(_ts) FROM e WHERE _ts >= '2023-10-29'", prepare=True)
+            assert (connection.info.parameter_status("TimeZone"), found.pgresult.get_value(0, 0)[11:]) == (
+                zone,
+                expected,
+            )
+        assert await (await connection.execute("SHOW app.user")).fetchall() == [("al",)]
+        assert ["postgres_dialect" in one for one in notices] == [True]
