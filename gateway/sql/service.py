@@ -64,6 +64,7 @@ from .passes import run_passes
 from .plan_cache import DirectPlan, PlanCache
 from .postgres.catalog import open_catalog
 from .postgres.dialect import PostgresDialect
+from .postgres.spelling import respell
 from .postgres.macros import define_macros, list_macros
 from .process import SqlConnection
 from .pushdown.binding import bind_plan
@@ -549,6 +550,7 @@ class SqlService:
         `plans_direct` also checks whether the store can compute all of it. Raises: InvalidQueryError, ForbiddenError.
         """
         text, clauses = extract_match_clauses(text)
+        text = respell(text) if dialect is not None and dialect.is_postgresql else text
         analyze = partial(self._analyze, text, requester, inputs, clauses, dialect=dialect, plans_direct=plans_direct)
         cached = self._parser.get_cached(text)
         if cached is not None and len(cached) <= INLINE_CHARACTERS_MAX:

@@ -41,7 +41,7 @@ from .syntax_tree import Json, fold_name, get_node, get_nodes, get_path, get_str
 from .time_macros import EVENT_KEY
 
 _BY_ARGUMENT: Final = frozenset(
-    (*BY_TIME_FUNCTIONS, "arg_min_null", "arg_max_null", "arg_min_nulls_last", "arg_max_nulls_last")
+    (*BY_TIME_FUNCTIONS, "arg_min_nulls_last", "arg_max_nulls_last")
 )
 """The aggregates that choose rows by their second argument."""
 _ARBITRARY: Final = frozenset(("any_value", "arbitrary"))

@@ -47,7 +47,7 @@ _EDITS_ANY: Final = re.compile(
 )
 _TEXTUAL: Final = re.compile(
     r"!?~~.*|\|\||concat\w*|upper|lower|len(gth)?|left|right|replace|contains|\w+_with|(regexp|str|substr|split)\w*"
-    r"|[lr]?trim|[lr]pad|md5|hash|listagg|group_concat"
+    r"|[lr]?trim|[lr]pad|md5|initcap|to_date|convert_to|postgres_matches|quote_\w+|hash|listagg|group_concat"
 )
 _ANY_TYPE: Final = re.compile(
     rf"{_PICKS_ANY.pattern}|{_PICKS_FIRST.pattern}|if|count|histogram|approx_count_distinct"

@@ -21,6 +21,8 @@ _NO_TEXT: Final = "NULL::VARCHAR"
 _BARE_NAME: Final = """replace(x::VARCHAR, '"', '')"""
 _KEYWORDS: Final = "SELECT keyword_name FROM duckdb_keywords() WHERE keyword_category <> 'unreserved'"
 _IDENTIFIERS: Final = """regexp_extract_all(x::VARCHAR, '"(?:[^"]|"")*"|[^."\\s]+')"""
+QUOTED_NAME: Final = f"""CASE WHEN regexp_full_match({{0}}, '[a-z_][a-z0-9_]*') AND {{0}} NOT IN ({_KEYWORDS})
+    AND {{0}} NOT IN ('user', 'grant', 'least', 'greatest') THEN {{0}} ELSE '"' || replace({{0}}, '"', '""') || '"' END"""
 _UNQUOTED: Final = """CASE WHEN p[1] = '"' THEN replace(p[2:-2], '""', '"') ELSE lower(p) END"""
 _PARTS: Final = f"list_transform({_IDENTIFIERS}, lambda p: {_UNQUOTED})"
 _TYPE_OIDS, _FUNCTION_OIDS = (
@@ -138,7 +140,6 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
     "postgres_regproc_oid": f"(x) AS {_require(_FIND_FUNCTION, 'function')}",
     # A function that `pg_proc` omits equals only itself.
     "postgres_regproc_key": f"(x) AS coalesce({_FIND_FUNCTION}, md5_number_lower(x::VARCHAR))",
-    "postgres_bytea": "(x VARCHAR) AS CASE WHEN x ^@ '\\x' THEN unhex(x[3:]) ELSE encode(x) END, (x) AS x::BLOB",
     "to_regclass": lambda catalog: f"(x) AS {_find_relation(catalog)}",
     "to_regtype": f"(x) AS {_FIND_TYPE}",
     "to_regrole": lambda catalog: f"(x) AS {_find_oid(catalog.roles, _BARE_NAME)}",
@@ -154,8 +155,7 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
     "pg_encoding_to_char": "(x) AS 'UTF8'",
     "pg_char_to_encoding": "(x) AS CASE WHEN upper(x) IN ('UTF8', 'UTF-8') THEN 6 WHEN x IS NOT NULL THEN -1 END",
     "_pg_expandarray": "(a) AS unnest(list_transform(a, lambda x, n: {'x': x, 'n': n}))",
-    "quote_ident": f"""(x) AS CASE WHEN regexp_full_match(x, '[a-z_][a-z0-9_]*') AND x NOT IN ({_KEYWORDS}) THEN x
-        ELSE '"' || replace(x, '"', '""') || '"' END""",
+    "quote_ident": f"(x) AS {QUOTED_NAME.format('x')}",
     "parse_ident": f"(x) AS {_PARTS}",
     "array_lower": "(a, dimension) AS CASE WHEN array_length(a, dimension) > 0 THEN 1 END",
     "array_upper": "(a, dimension) AS nullif(array_length(a, dimension), 0)",

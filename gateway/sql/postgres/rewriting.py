@@ -6,6 +6,7 @@ functions that it introduces are in `macros.py`.
 
 import re
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -13,17 +14,27 @@ from store.errors import InvalidQueryError
 from ..constant_times import get_arguments
 from ..expressions import get_string, make_call, make_cast, make_integer, make_string, replace_node
 from ..syntax_tree import Json, get_node, get_nodes, get_path, get_root, get_strings, get_text, walk
+from ..expressions import get_function, make_reference, wrap
+from ..parser import make_select
+from .spelling import JSON_OPERATORS
+from ..syntax_tree import get_root, Json, get_node, get_nodes, get_path, get_strings, get_text, walk
 from .result_names import fold_aliases, name_results
 
 _FUNCTIONS: Final = {
     "~": "regexp_matches",
+    "btrim": "trim",
     "current_setting": "postgres_current_setting",
     "every": "bool_and",
-    "json_agg": "json_group_array",
+    "json_agg": "list",
     "json_build_array": "json_array",
     "json_build_object": "json_object",
+    "json_object_agg": "json_group_object",
     "pg_get_viewdef": "postgres_pg_get_viewdef",
 }
+_JSONB: Final = re.compile(r"to_jsonb|jsonb_(agg|typeof|object_agg|strip_nulls|(array|build|extract)_\w+)")
+"""The functions that do the same as their twins for `json`. Those that list keys would have to sort them."""
+_ENDS: Final = {"first": "arg_min_null", "last": "arg_max_null"}
+"""TimescaleDB's aggregates of a value and a time."""
 _LIKE_FUNCTIONS: Final = {
     "~~": "like_escape",
     "!~~": "not_like_escape",
@@ -38,6 +49,7 @@ _ISO_FORMATS: Final = {
 """The calls that are casts, which can be pushed down. Superset writes its time ranges with them."""
 _TYPES: Final = {
     **dict.fromkeys(("name", "character_data", "sql_identifier", "yes_or_no"), "VARCHAR"),
+    "jsonb": "JSON",
     "oid": "UINTEGER",
     "cardinal_number": "INTEGER",
 }
@@ -49,6 +61,7 @@ US_PER_PART: Final = {"second": 1_000_000, "millisecond": 1_000}
 _OID_TYPES: Final = frozenset(("regclass", "regnamespace", "regrole", "regtype"))
 _TEXT_TYPES: Final = frozenset(("name", "text", "varchar"))
 _BINARY_COLUMNS: Final = frozenset(("_key", "_value"))
+_MEMBERS: Final = "~members"
 _BARE_SELECT: Final = frozenset(("type", "cte_map", "select_list", "from_table", "aggregate_handling"))
 _HEX: Final = re.compile(r"\\x((?>\s*[0-9a-fA-F]{2})*+)\s*")
 _ESCAPED: Final = re.compile(r"(?>[^\\]|\\\\|\\[0-3][0-7]{2})*+")
@@ -70,6 +83,10 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
         for item in get_nodes(node, "select_list"):
             is_changed |= _show_name(item) | _unnest_series(item)
         match node.get("class") or node.get("type"):
+            case "WINDOW":
+                is_changed |= _rewrite_function(node)
+            case "FUNCTION" if node.get("schema") in JSON_OPERATORS.values():
+                _rewrite_json_operator(node)
             case "FUNCTION":
                 is_changed |= _rewrite_function(node) or _rewrite_namesake(node, is_postgresql=is_postgresql)
             case "CAST":
@@ -78,6 +95,8 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
                 is_changed |= _rewrite_type(node)
             case "SUBQUERY":
                 is_changed |= _rewrite_any(node)
+            case "TABLE_FUNCTION" if is_postgresql and node.get("alias") != _MEMBERS and _select_members(node):
+                pass
             case "TABLE_FUNCTION":
                 is_changed |= _rewrite_table_function(node)
             case "DESCENDING" if is_postgresql and node.get("null_order") == "ORDER_DEFAULT":
@@ -110,6 +129,8 @@ def _rewrite_function(node: Json) -> bool:
     name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
     if "schema" in node or (name == "~" and len(arguments) != 2):
         return False
+    if name in {"encode", "convert_from"} and len(arguments) == 2:
+        return _rewrite_bytes(arguments[0])
     if name == "!~":
         replace_node(node, {"class": "OPERATOR", "type": "OPERATOR_NOT", "children": [_call("~", arguments)]})
         return True
@@ -118,13 +139,39 @@ def _rewrite_function(node: Json) -> bool:
             return False
         replace_node(node, _call(_LIKE_FUNCTIONS[name], [*arguments, make_string("\\")]))
         return True
-    if len(arguments) == 2 and (kind := _ISO_FORMATS.get((name, get_string(arguments[1]) or ""))):
-        replace_node(node, make_cast(arguments[0], kind))
-        return True
-    if name not in _FUNCTIONS:
+    other = name.replace("jsonb", "json") if _JSONB.fullmatch(name) else name
+    other = (len(arguments) == 2 and _ENDS.get(other.removesuffix("_value"))) or _FUNCTIONS.get(other, other)
+    if other == name:
         return False
     node.pop("is_operator", None)
-    node.update(function_name=_FUNCTIONS[name], qualified_name={"path": [_FUNCTIONS[name]]})
+    node.update(function_name=other, qualified_name={"path": [other]})
+    if other == "list":
+        wrap(node, partial(make_call, "to_json"))
+    return True
+
+
+def _rewrite_json_operator(node: Json) -> None:
+    document, key = [{}, *get_arguments(node)][-2:]
+    if document and node["schema"] == JSON_OPERATORS["->"]:
+        replace_node(node, {"class": "LAMBDA", "type": "LAMBDA", "syntax_type": "SINGLE_ARROW", "lhs": document, "expr": key})
+    elif document and (keys := _read_array(key)):
+        replace_node(node, make_call(get_text(node, "schema")[1:], document, *keys))
+    else:
+        raise InvalidQueryError("Write a JSON path as in doc->'a' or doc #> '{a,b}', or use json_extract_path().")
+
+
+def _select_members(node: Json) -> bool:
+    """Give `json_each` only PostgreSQL's two columns."""
+    name, arguments = get_function(function := get_node(node, "function")), get_arguments(function)
+    if name not in {"json_each", "json_each_text"} or len(arguments) != 1:
+        return False
+    if node.get("with_ordinality") == "WITH_ORDINALITY":
+        raise InvalidQueryError(f"{name}() does not support WITH ORDINALITY. Use row_number() OVER ().")
+    value = make_call("json_extract" + "_string" * name.endswith("text"), make_reference("value"), make_string("$"))
+    select = get_root(make_select(value)) | {"select_list": [make_reference("key"), value | {"alias": "value"}]}
+    select["from_table"] = {"type": "TABLE_FUNCTION", "function": _call("json_each", arguments), "alias": _MEMBERS}
+    names = {"alias": name, "column_name_alias": get_strings(node, "column_name_alias")}
+    replace_node(node, {"type": "SUBQUERY", "subquery": {"node": select}, **names})
     return True
 
 
@@ -133,16 +180,26 @@ def _rewrite_namesake(node: Json, *, is_postgresql: bool) -> bool:
     name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
     if name == "regexp_full_match" and _is_infix(node):
         raise InvalidQueryError("SIMILAR TO is not supported. Use LIKE, or ~ with a regular expression.")
+    if name == "regexp_matches" and is_postgresql and "query_location" in node and not _is_infix(node):
+        replace_node(node, _call("unlist", [_call("postgres_matches", arguments)]))  # `unnest` would flatten it.
+        return True
+    kind = len(arguments) == 2 and _ISO_FORMATS.get((name, get_string(arguments[1]) or ""))
+    # A cast would also read a fraction or an offset that the format omits.
+    if kind and (kind == "DATE" or not is_postgresql or _fills_format(*arguments)):
+        replace_node(node, make_cast(arguments[0], kind))
+        return True
     if len(arguments) < 2 or (first := get_string(arguments[0])) is None:
         return False
-    if name == "format" and "{" not in first:
-        replace_node(node, _call("printf", [arguments[0], *(_call("concat", [one]) for one in arguments[1:])]))
-        return True
     if name == "date_part" and not is_postgresql and (unit_us := US_PER_PART.get(first.lower().removesuffix("s"))):
         us = _call(name, [make_string("microseconds"), *arguments[1:]])
         replace_node(node, _call("/", [us, make_integer(unit_us)]) | {"is_operator": True})
         return True
     return False
+
+
+def _fills_format(text: Json, pattern: Json) -> bool:
+    shape = re.sub(r"\w", "0", (get_string(pattern) or "").replace("HH24", "HH").replace("US", "000000"))
+    return re.sub(r"\d", "0", get_string(text) or "") == shape
 
 
 def _unnest_series(item: Json) -> bool:
@@ -177,7 +234,7 @@ def _rewrite_cast(node: Json) -> bool:
         return True
     if kind == "bytea" and child.get("class") in {"CONSTANT", "PARAMETER"}:
         return _rewrite_bytes(child)
-    if kind in {*_OID_TYPES, "regproc", "bytea"}:
+    if kind in {*_OID_TYPES, "regproc"}:
         replace_node(node, _call(f"postgres_{kind}", [child]))
         return True
     return False

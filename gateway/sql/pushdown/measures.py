@@ -25,10 +25,11 @@ FUNCTIONS: Final = {
     "variance": Function.VAR,
 }
 BY_TIME_FUNCTIONS: Final = {
-    **dict.fromkeys(("arg_min", "argmin", "min_by"), Function.FIRST),
-    **dict.fromkeys(("arg_max", "argmax", "max_by"), Function.LAST),
+    **dict.fromkeys(("arg_min", "argmin", "min_by", "arg_min_null"), Function.FIRST),
+    **dict.fromkeys(("arg_max", "argmax", "max_by", "arg_max_null"), Function.LAST),
 }
-"""The functions whose second argument must be `_ts`. Like the store, they skip nulls."""
+"""The functions whose second argument must be `_ts`."""
+_SEEING_NULLS: Final = frozenset(("first", "last", "arg_min_null", "arg_max_null"))
 NUMBERS: Final = frozenset((AttributeType.LONG, AttributeType.DOUBLE))
 MERGEABLE: Final = frozenset((Function.COUNT, Function.SUM, Function.MIN, Function.MAX, Function.MEAN))
 """The functions that DuckDB can compute from the results for parts of a group."""
@@ -75,7 +76,7 @@ def read_measure(call: Json, scope: Scope) -> MeasureCall:
         function = {Function.FIRST: Function.MIN, Function.LAST: Function.MAX}.get(function, function)
     if not _is_supported(function, column):
         raise NotPushableError(f"the store does not compute {name}({column.stored})")
-    return MeasureCall(Measure(function, column.stored), column, name in {"first", "last"} and column.stored != TIME)
+    return MeasureCall(Measure(function, column.stored), column, name in _SEEING_NULLS and column.stored != TIME)
 
 
 def list_parts(measure: Measure) -> list[Measure]:

@@ -9,7 +9,7 @@ from ..draft import Draft
 from ..expressions import get_function, get_string, make_cast, wrap
 from ..postgres.result_names import name_results
 from ..postgres.types import TYPES
-from . import numbers, row_values, zone_rules
+from . import format_rules, function_rules, pattern_rules, numbers, row_values, zone_rules
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
 
 _LABELS: Final = {
@@ -26,7 +26,7 @@ def _name_type(call: Call) -> str:
     return f"'{next((one.sql_name for one in TYPES if one.name == name), name)}{'[]' * len(bracket)}'"
 
 
-_RULES: Final = index_rules([*row_values.RULES, *zone_rules.RULES, *numbers.RULES, Rule("pg_typeof", 1, _name_type)])
+_RULES: Final = index_rules([*row_values.RULES, *zone_rules.RULES, *pattern_rules.RULES, *function_rules.RULES, *format_rules.RULES, *numbers.RULES, Rule("pg_typeof", 1, _name_type)])
 
 
 def name_columns(draft: Draft) -> bool:
@@ -40,6 +40,7 @@ def translate_expressions(draft: Draft) -> bool:
     rewriter, binding = Rewriter(draft, _RULES), draft.binding
     types, is_changed = rewriter.types, rewriter.rewrite()
     if draft.is_postgresql:
+        function_rules.reject_json_order(rewriter.types)
         # In a set operation, a text literal takes the type of the other operands.
         for column in (one for query in binding.queries if query.operands for one in query.columns):
             for literal in (one.expression or {} for one in column.inputs):
