@@ -130,7 +130,7 @@ def _rewrite_function(node: Json) -> bool:
     if "schema" in node or (name == "~" and len(arguments) != 2):
         return False
     if name in {"encode", "convert_from"} and len(arguments) == 2:
-        return _rewrite_bytes(arguments[0])
+        return rewrite_bytes(arguments[0])
     if name == "!~":
         replace_node(node, {"class": "OPERATOR", "type": "OPERATOR_NOT", "children": [_call("~", arguments)]})
         return True
@@ -183,6 +183,8 @@ def _rewrite_namesake(node: Json, *, is_postgresql: bool) -> bool:
     if name == "regexp_matches" and is_postgresql and "query_location" in node and not _is_infix(node):
         replace_node(node, _call("unlist", [_call("postgres_matches", arguments)]))  # `unnest` would flatten it.
         return True
+    if name == "json_object" and is_postgresql and any((get_string(one) or "")[:1] == "{" for one in arguments[:1]):
+        raise InvalidQueryError("json_object() takes no arrays. Use json_build_object().")
     kind = len(arguments) == 2 and _ISO_FORMATS.get((name, get_string(arguments[1]) or ""))
     # A cast would also read a fraction or an offset that the format omits.
     if kind and (kind == "DATE" or not is_postgresql or _fills_format(*arguments)):
@@ -233,7 +235,7 @@ def _rewrite_cast(node: Json) -> bool:
         node["child"] = _call("list_value", elements)
         return True
     if kind == "bytea" and child.get("class") in {"CONSTANT", "PARAMETER"}:
-        return _rewrite_bytes(child)
+        return rewrite_bytes(child)
     if kind in {*_OID_TYPES, "regproc"}:
         replace_node(node, _call(f"postgres_{kind}", [child]))
         return True
@@ -293,10 +295,10 @@ def _rewrite_binary_comparison(node: Json) -> bool:
         for name in get_path(one)[-1:]
     ):
         return False
-    return sum(map(_rewrite_bytes, operands)) > 0
+    return sum(map(rewrite_bytes, operands)) > 0
 
 
-def _rewrite_bytes(constant: Json) -> bool:
+def rewrite_bytes(constant: Json) -> bool:
     r"""Convert a literal in one of the formats of `bytea` to that of a BLOB, in which `\x` starts a single byte."""
     if (text := get_string(constant)) is None or (text.isascii() and "\\" not in text):
         return False

@@ -10,7 +10,9 @@ from ..lexer import iter_tokens
 JSON_OPERATORS: Final = {"->": "~member", "#>": "~json_extract_path", "#>>": "~json_extract_path_text"}
 """Each becomes the schema of an operator that has the right precedence. DuckDB's `->` binds more weakly than AND."""
 _MISREAD: Final = re.compile(
-    r"(?<!<)->(?!>)|#>>?|\b[Ee]'|\b(timestamp|time)\s*+(\(\s*+\d\s*+\))(?:\s*+with(out)?\s++time\s++(zone)\b)?", re.IGNORECASE
+    r"""(?ix) (?<!<)->(?!>) | \#>>? | \be' | (?P<fields>\binterval \s++ (?:year|month|day|hour|minute)\b)
+    | \b(?P<time>timestamp|time) \s*+ (?P<digits>\(\s*+\d\s*+\)) (?:\s*+with(?:out|(?P<zone>)) \s++time\s++zone\b)?
+    | (?P<cast>::|\bas\b(?=\s++\w++\s*+[()])) \s*+ char(?:acter)?\b (?!\s*+varying) (?P<size>\s*+\()?"""
 )
 _ESCAPE: Final = re.compile(r"(?:\\u[0-9a-fA-F]{4}|\\U[0-9a-fA-F]{8})++|\\.")
 
@@ -20,8 +22,12 @@ def respell(text: str) -> str:
     parts, end = list[str](), 0
     for token in iter_tokens(text) if _MISREAD.search(text) else ():
         if found := _MISREAD.match(text, token.start()):
-            if found[1]:  # The parser keeps the precision of a quoted type.
-                spelled = f'"{found[1]}{"tz" if found[4] and not found[3] else ""}"{found[2]}'
+            if found["fields"]:
+                raise InvalidQueryError(f"The type {found[0]} is not supported. Use interval with date_trunc().")
+            if found["time"]:  # The parser keeps the precision of a quoted type.
+                spelled = f'"{found["time"]}{"" if found["zone"] is None else "tz"}"{found["digits"]}'
+            elif found["cast"]:
+                spelled = f"{found['cast']} bpchar{found['size'] or '(1)'}"
             elif found[0] in JSON_OPERATORS:
                 spelled = f' OPERATOR("{JSON_OPERATORS[found[0]]}".||) '
             else:

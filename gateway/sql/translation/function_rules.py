@@ -6,8 +6,9 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from ..expressions import get_integer, get_string, list_sort_keys
+from ..expressions import NULL, get_integer, get_string, list_sort_keys
 from ..lexer import tokenize
+from ..postgres.rewriting import rewrite_bytes
 from ..quoting import quote_literal
 from ..syntax_tree import Json, get_node, get_nodes, walk
 from .expression_types import ExpressionTypes
@@ -15,8 +16,12 @@ from .rule_actions import TEXT, guard, read_constant, reject, with_constant
 from .rules import BOTH, Call, Rule
 
 _ARRAY: Final = r"\S+\]"
-_COMPARISONS: Final = "COMPARE_LESSTHAN COMPARE_LESSTHANOREQUALTO COMPARE_GREATERTHAN COMPARE_GREATERTHANOREQUALTO COMPARE_BETWEEN"
-_MEMBERSHIPS: Final = "COMPARE_IN COMPARE_NOT_IN COMPARE_DISTINCT_FROM COMPARE_NOT_DISTINCT_FROM"
+_COMPARISONS: Final = (
+    "COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_LESSTHAN COMPARE_LESSTHANOREQUALTO COMPARE_GREATERTHAN COMPARE_BETWEEN"
+    " COMPARE_GREATERTHANOREQUALTO COMPARE_IN COMPARE_NOT_IN COMPARE_DISTINCT_FROM COMPARE_NOT_DISTINCT_FROM"
+)
+_ALIKE: Final = f"{_COMPARISONS} greatest least nullif OPERATOR_COALESCE CASE_EXPR"
+_TIME_CASTS: Final = "::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL"
 _MISREAD_TIME: Final = r"(?i)^\s*\d\d?[-/ ]\d+[-/ ]\d|\d\s*[ap]m\b|:[\d.]+\s+\S+\s+[a-z]|:\d\d\s+\d+[a-z]"
 """Text from which DuckDB reads a year that is a month, or whose end it ignores."""
 _TIME_ADVICE: Final = "Write a time as in '2026-01-05 22:00' and an interval as in '2 days 01:30', or use to_timestamp()."
@@ -48,14 +53,17 @@ def _get_size(cast: Call) -> int | None:
 
 
 def _cut_text(call: Call) -> str | None:
-    kind, size = get_node(call.node, "type_expr"), _get_size(call)
-    # `char` and `varchar` differ in the tree only by the length of their text.
-    lengths = [len(f"{one}({size})" if size else one) for one in ("char", "character")]
-    is_padded = call.name == "::BPCHAR" if kind["type_name"] != "VARCHAR" else kind.get("query_location_length") in lengths
-    if is_padded and (size or 1) > 1:
+    if not (size := _get_size(call) or int(call.name == "::CHAR")):
+        return None
+    if call.name == "::BPCHAR" and size > 1:
         raise InvalidQueryError(f"char({size}) is not supported. Use varchar({size}), or rpad(x, {size}).")
-    size = size or int(call.name == "::CHAR" or (is_padded and call.name == "::VARCHAR"))
-    return f"left(again($1::VARCHAR), {size})" if size else None
+    return f"left(again($1::VARCHAR), {size})"
+
+
+def _read_byte_literals(call: Call) -> None:
+    literals = [one for one in call.operands if re.search(r"[^ -[\]-~]", get_string(one) or "")]
+    for one in literals if literals and (call.name == "sha256" or "BLOB" in call.types) else ():
+        rewrite_bytes(one)
 
 
 def _round_time(call: Call) -> str | None:
@@ -102,6 +110,13 @@ def _map_elements(call: Call, template: str) -> str:
     """Return a template that applies another to each element, which is `{0}` in it and has a type for the rules."""
     kind = re.sub(r"\[\d*\]$", "", call.rewriter.types.find(call.operands[0]))
     return f"list_transform($1, lambda _element: {template.format(f'_element::{kind}')})"
+
+
+def _cast_elements(call: Call) -> str | None:
+    cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
+    found = re.search(r'(?i)(?:text|varchar)"?(\(\d+\)|)\[\]\)', cast)
+    is_needed = found and (found[1] or call.types != ["VARCHAR[]"])
+    return _map_elements(call, f"again({{0}}::VARCHAR{found[1]})") if found and is_needed else None
 
 
 def _print_elements(call: Call) -> str:
@@ -175,7 +190,9 @@ _TEXT_RULES: Final = (
     Rule("split_part", 3, "CASE WHEN $2 = '' THEN repeat($1, (abs($3::BIGINT) = 1)::INT) ELSE $0 END"),
     Rule("string_to_array", 2, """CASE WHEN $1 = '' THEN [] WHEN $2 = '' AND $1 IS NOT NULL THEN [$1]
         ELSE string_split($1, coalesce($2, '')) END"""),
-    Rule("string_agg", r"\S+ NULL", lambda call: reject("Write '' for no delimiter.")(call) if "literal" in call.operands[1] else None),
+    Rule("string_agg", "BLOB .+", reject("string_agg() takes no bytea. Use convert_from(x, 'UTF8').")),
+    Rule("string_agg", r"\S+ NULL", lambda call: _replace_operands(call, "$1, coalesce($2, '')")),
+    Rule(f"|| sha256 {_ALIKE}", None, _read_byte_literals),
     Rule("quote_literal", 1, r"""if(contains(again($1::VARCHAR), '\'), 'E''', '''')
         || regexp_replace(again($1::VARCHAR), '[''\\]', '\0\0', 'g') || ''''""", BOTH),
     Rule("quote_nullable", 1, "coalesce(again(quote_literal($1)), 'NULL')", BOTH),
@@ -192,9 +209,8 @@ _TEXT_RULES: Final = (
 )  # fmt: skip
 _TIME_RULES: Final = (
     Rule("::TIMESTAMP ::TIMESTAMPTZ ::TIME", None, _round_time),
-    Rule(f"::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL + - age greatest least nullif time_bucket generate_series"
-        f" OPERATOR_COALESCE CASE_EXPR COMPARE_EQUAL COMPARE_NOTEQUAL {_COMPARISONS} {_MEMBERSHIPS}", None, _check_time_literals),
-    Rule("::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL", "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE)),
+    Rule(f"{_TIME_CASTS} {_ALIKE} + - age time_bucket generate_series", None, _check_time_literals),
+    Rule(_TIME_CASTS, "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE)),
     Rule("::TIME", "TIMESTAMPTZ", "$1::TIMESTAMP::TIME", BOTH),
     Rule("::VARCHAR", "INTERVAL", r"""regexp_replace(regexp_replace(replace($0, 'month', 'mon'), '-1 [a-z]+', '\0s', 'g'),
         '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"""),
@@ -210,7 +226,10 @@ _TIME_RULES: Final = (
 )  # fmt: skip
 _ARRAY_RULES: Final = (
     Rule("ARRAY_EXTRACT ARRAY_SLICE", "JSON .*", reject("JSON has no subscripts here. Use -> or ->>.")),
-    Rule("unnest cardinality array_to_string", r"\S+\]\[\].*", lambda call: f"again({call.name}(flatten($1){''.join(f', ${at}' for at in range(2, len(call.operands) + 1))}))" if all("name" not in one for one in get_nodes(call.node, "arguments")) else None),
+    Rule("ARRAY_SLICE", r"\S+\]\[\] .*", reject("An array of arrays cannot be sliced. Use list_slice().")),
+    Rule("unnest cardinality", r"\S+\]\[\]", lambda call: f"again({call.name}(flatten($1)))"),
+    Rule("array_to_string", r"\S+\]\[\] .*", reject("array_to_string() takes no array of arrays. Use flatten().")),
+    Rule("::LIST", r"\w+\[\]", _cast_elements),
     Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+", lambda call: None if get_integer(call.operands[1]) else "($1)[greatest($2, 0)]"),
     Rule("ARRAY_SLICE", rf"{_ARRAY} \S+ \S+", _slice_array),
     Rule("::VARCHAR", _ARRAY, _print_array),
@@ -236,12 +255,13 @@ _JSON_RULES: Final = (
     Rule("json_object json_array", None, _build_json),
     Rule("LAMBDA ->> json_extract_path json_extract_path_text", "(JSON|UNKNOWN)( VARCHAR| UNKNOWN)+", _extract_json),
     Rule("json_group_object", 2, lambda call: _replace_operands(call, "$1, again(to_json($2))")),
+    Rule("::SMALLINT ::INTEGER ::BIGINT", "JSON", lambda call: f"$1::VARCHAR::DECIMAL(38, 0){call.name}"),
     Rule("json_typeof", 1, """CASE json_type($1) WHEN 'VARCHAR' THEN 'string'
         ELSE lower(regexp_replace(json_type($1), '.*INT|DOUBLE', 'number')) END""", BOTH),
     Rule("json_object_keys", 1, "unnest(json_keys($1))", BOTH),
     Rule("json_array_elements", 1, "unnest(json_extract($1, '$[*]'))", BOTH),
     Rule("json_array_elements_text", 1, "unnest(json_extract_string($1, '$[*]'))", BOTH),
-    Rule(f"|| @> <@ COMPARE_EQUAL COMPARE_NOTEQUAL {_COMPARISONS} {_MEMBERSHIPS}", "(?=.*JSON)((JSON|UNKNOWN) ?)+", reject(
+    Rule(f"|| @> <@ {_COMPARISONS}", "(?=.*JSON)((JSON|UNKNOWN) ?)+", reject(
         "JSON values cannot be compared or joined. Read a member with ->>, or use json_contains() or json_merge_patch().")),
 )  # fmt: skip
 RULES: Final = (*_TEXT_RULES, *_TIME_RULES, *_ARRAY_RULES, *_JSON_RULES)

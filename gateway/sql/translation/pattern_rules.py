@@ -59,6 +59,10 @@ def _build_pattern(call: Call, flags: str) -> str:
     options = "(?si)" if "i" in flags else "(?s)"
     if (text := read_constant(call, 2)) is None:
         return f"'{options}' || {_COMPUTED}"
+    kinds = {*re.findall(r"(?<!\()(?:[*+?]|,\d*\})(\??)", _TOKEN.sub("_", text))}
+    if len(kinds) > 1 and call.name not in {"regexp_matches", "regexp_like"} and not text.endswith("$"):
+        # In PostgreSQL, the first quantifier decides whether the whole match is the longest or the shortest.
+        raise InvalidQueryError("A pattern must not mix greedy and lazy quantifiers. Write [^x]* instead of .*?.")
     pattern = quote_literal(options + _FLAT_GROUP.sub(_prefer_longest, _TOKEN.sub(_translate, text)))
     return f"{pattern} || left($2, 0)"  # The operand may be null, or a parameter that must stay in the statement.
 
