@@ -64,8 +64,8 @@ from .passes import run_passes
 from .plan_cache import DirectPlan, PlanCache
 from .postgres.catalog import open_catalog
 from .postgres.dialect import PostgresDialect
-from .postgres.spelling import respell
 from .postgres.macros import define_macros, list_macros
+from .postgres.spelling import respell
 from .process import SqlConnection
 from .pushdown.binding import bind_plan
 from .pushdown.clocks import ClockError

@@ -40,9 +40,7 @@ from .pushdown.rules import find_repeated_nodes
 from .syntax_tree import Json, fold_name, get_node, get_nodes, get_path, get_strings, get_text, walk
 from .time_macros import EVENT_KEY
 
-_BY_ARGUMENT: Final = frozenset(
-    (*BY_TIME_FUNCTIONS, "arg_min_nulls_last", "arg_max_nulls_last")
-)
+_BY_ARGUMENT: Final = frozenset((*BY_TIME_FUNCTIONS, "arg_min_nulls_last", "arg_max_nulls_last"))
 """The aggregates that choose rows by their second argument."""
 _ARBITRARY: Final = frozenset(("any_value", "arbitrary"))
 _ORDER_SENSITIVE: Final = _BY_ARGUMENT | _ARBITRARY | {

@@ -22,7 +22,8 @@ _BARE_NAME: Final = """replace(x::VARCHAR, '"', '')"""
 _KEYWORDS: Final = "SELECT keyword_name FROM duckdb_keywords() WHERE keyword_category <> 'unreserved'"
 _IDENTIFIERS: Final = """regexp_extract_all(x::VARCHAR, '"(?:[^"]|"")*"|[^."\\s]+')"""
 QUOTED_NAME: Final = f"""CASE WHEN regexp_full_match({{0}}, '[a-z_][a-z0-9_]*') AND {{0}} NOT IN ({_KEYWORDS})
-    AND {{0}} NOT IN ('user', 'grant', 'least', 'greatest') THEN {{0}} ELSE '"' || replace({{0}}, '"', '""') || '"' END"""
+    AND {{0}} NOT IN ('user', 'grant', 'least', 'greatest')
+    THEN {{0}} ELSE '"' || replace({{0}}, '"', '""') || '"' END"""
 _UNQUOTED: Final = """CASE WHEN p[1] = '"' THEN replace(p[2:-2], '""', '"') ELSE lower(p) END"""
 _PARTS: Final = f"list_transform({_IDENTIFIERS}, lambda p: {_UNQUOTED})"
 _TYPE_OIDS, _FUNCTION_OIDS = (

@@ -12,13 +12,21 @@ from typing import Final
 from store.errors import InvalidQueryError
 
 from ..constant_times import get_arguments
-from ..expressions import get_string, make_call, make_cast, make_integer, make_string, replace_node
-from ..syntax_tree import Json, get_node, get_nodes, get_path, get_root, get_strings, get_text, walk
-from ..expressions import get_function, make_reference, wrap
+from ..expressions import (
+    get_function,
+    get_string,
+    make_call,
+    make_cast,
+    make_integer,
+    make_reference,
+    make_string,
+    replace_node,
+    wrap,
+)
 from ..parser import make_select
-from .spelling import JSON_OPERATORS
-from ..syntax_tree import get_root, Json, get_node, get_nodes, get_path, get_strings, get_text, walk
+from ..syntax_tree import Json, get_node, get_nodes, get_path, get_root, get_strings, get_text, walk
 from .result_names import fold_aliases, name_results
+from .spelling import JSON_OPERATORS
 
 _FUNCTIONS: Final = {
     "~": "regexp_matches",
@@ -85,8 +93,6 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
         match node.get("class") or node.get("type"):
             case "WINDOW":
                 is_changed |= _rewrite_function(node)
-            case "FUNCTION" if node.get("schema") in JSON_OPERATORS.values():
-                _rewrite_json_operator(node)
             case "FUNCTION":
                 is_changed |= _rewrite_function(node) or _rewrite_namesake(node, is_postgresql=is_postgresql)
             case "CAST":
@@ -95,10 +101,8 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
                 is_changed |= _rewrite_type(node)
             case "SUBQUERY":
                 is_changed |= _rewrite_any(node)
-            case "TABLE_FUNCTION" if is_postgresql and node.get("alias") != _MEMBERS and _select_members(node):
-                pass
             case "TABLE_FUNCTION":
-                is_changed |= _rewrite_table_function(node)
+                is_changed |= (is_postgresql and _select_members(node)) or _rewrite_table_function(node)
             case "DESCENDING" if is_postgresql and node.get("null_order") == "ORDER_DEFAULT":
                 node["null_order"] = "NULLS FIRST"
             case _:
@@ -127,6 +131,9 @@ def _remove_schema(node: Json) -> bool:
 
 def _rewrite_function(node: Json) -> bool:
     name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
+    if node.get("schema") in JSON_OPERATORS.values():
+        _rewrite_json_operator(node)
+        return True
     if "schema" in node or (name == "~" and len(arguments) != 2):
         return False
     if name in {"encode", "convert_from"} and len(arguments) == 2:
@@ -153,7 +160,9 @@ def _rewrite_function(node: Json) -> bool:
 def _rewrite_json_operator(node: Json) -> None:
     document, key = [{}, *get_arguments(node)][-2:]
     if document and node["schema"] == JSON_OPERATORS["->"]:
-        replace_node(node, {"class": "LAMBDA", "type": "LAMBDA", "syntax_type": "SINGLE_ARROW", "lhs": document, "expr": key})
+        replace_node(
+            node, {"class": "LAMBDA", "type": "LAMBDA", "syntax_type": "SINGLE_ARROW", "lhs": document, "expr": key}
+        )
     elif document and (keys := _read_array(key)):
         replace_node(node, make_call(get_text(node, "schema")[1:], document, *keys))
     else:
@@ -163,7 +172,7 @@ def _rewrite_json_operator(node: Json) -> None:
 def _select_members(node: Json) -> bool:
     """Give `json_each` only PostgreSQL's two columns."""
     name, arguments = get_function(function := get_node(node, "function")), get_arguments(function)
-    if name not in {"json_each", "json_each_text"} or len(arguments) != 1:
+    if name not in {"json_each", "json_each_text"} or len(arguments) != 1 or node.get("alias") == _MEMBERS:
         return False
     if node.get("with_ordinality") == "WITH_ORDINALITY":
         raise InvalidQueryError(f"{name}() does not support WITH ORDINALITY. Use row_number() OVER ().")

@@ -66,7 +66,9 @@ def _print_time(_: Call, text: str) -> str:
 
 def _print_duration(_: Call, text: str) -> str:
     parts = ["left($1::VARCHAR, 0)"]
-    for code, field, is_padded in _read_time_format(text, {"DD": "day", "HH24": "hour", "MI": "minute", "SS": "second"}):
+    for code, field, is_padded in _read_time_format(
+        text, {"DD": "day", "HH24": "hour", "MI": "minute", "SS": "second"}
+    ):
         width = 2 if is_padded else 1
         parts.append(f"printf('%0{width}d', {code}($1))" if field else f"printf({quote_literal(code)})")
     return guard("$1::VARCHAR LIKE '%-%'", "to_char() takes no negative interval. Cast it to text.", " || ".join(parts))
@@ -92,7 +94,9 @@ def _print_number(call: Call, text: str) -> str:
     commas = ",".join(f"\\{at + 1}" for at in range(len(groups)))
     body = f"ltrim(regexp_replace({padded}, '{''.join(groups)}', '{commas}'), ' ,') || regexp_extract(_number, '[.].*')"
     if fill_mode:
-        body = f"regexp_replace(regexp_replace({body}, '0{{0,{scale - len(fraction.rstrip('9'))}}}$', ''), '^[.]$', '0.')"
+        body = (
+            f"regexp_replace(regexp_replace({body}, '0{{0,{scale - len(fraction.rstrip('9'))}}}$', ''), '^[.]$', '0.')"
+        )
     body = f"regexp_extract(_number, '-') || {body}"
     body = body if fill_mode else f"lpad({body}, {len(text) - len(suffix) + 1}, ' ')"
     overflow = f"length({digits}) > {len(places)} OR _number LIKE '%n%'"

@@ -24,10 +24,14 @@ _ALIKE: Final = f"{_COMPARISONS} greatest least nullif OPERATOR_COALESCE CASE_EX
 _TIME_CASTS: Final = "::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL"
 _MISREAD_TIME: Final = r"(?i)^\s*\d\d?[-/ ]\d+[-/ ]\d|\d\s*[ap]m\b|:[\d.]+\s+\S+\s+[a-z]|:\d\d\s+\d+[a-z]"
 """Text from which DuckDB reads a year that is a month, or whose end it ignores."""
-_TIME_ADVICE: Final = "Write a time as in '2026-01-05 22:00' and an interval as in '2 days 01:30', or use to_timestamp()."
+_TIME_ADVICE: Final = (
+    "Write a time as in '2026-01-05 22:00' and an interval as in '2 days 01:30', or use to_timestamp()."
+)
 _FROM_ESCAPES: Final = r"""unhex(array_to_string(list_transform(regexp_extract_all($1, '\\[0-3][0-7]{2}|\\\\?|[^\\]+'),
-    lambda _part: CASE WHEN _part = '\' THEN error('A backslash in a bytea must be doubled.') WHEN _part = '\\' THEN '5c'
-    WHEN _part ^@ '\' THEN printf('%02x', _part[2]::INT * 64 + _part[3]::INT * 8 + _part[4]::INT) ELSE hex(_part) END), ''))"""
+    lambda _part: CASE WHEN _part = '\' THEN error('A backslash in a bytea must be doubled.')
+    WHEN _part = '\\' THEN '5c'
+    WHEN _part ^@ '\' THEN printf('%02x', _part[2]::INT * 64 + _part[3]::INT * 8 + _part[4]::INT)
+    ELSE hex(_part) END), ''))"""
 _TO_ESCAPES: Final = r"""array_to_string(list_transform(regexp_extract_all(hex($1::BLOB), '..'), lambda _byte:
     CASE WHEN _byte = '5C' THEN '\\' WHEN _byte BETWEEN '01' AND '7F' THEN chr(('0x' || _byte)::INT)
     ELSE printf('\%03o', ('0x' || _byte)::INT) END), '')"""
@@ -83,7 +87,9 @@ def _check_time_literals(call: Call) -> None:
 
 def _truncate_era(call: Call) -> str | None:
     """Let centuries and millennia start in the year 1."""
-    is_era = re.fullmatch(r"(?i)c|cent\w*|mils?|millenn\w+", read_constant(call, 1) or "") and call.types[1] != "INTERVAL"
+    is_era = (
+        re.fullmatch(r"(?i)c|cent\w*|mils?|millenn\w+", read_constant(call, 1) or "") and call.types[1] != "INTERVAL"
+    )
     return "date_trunc($1, $2 - INTERVAL 1 YEAR) + INTERVAL 1 YEAR" if is_era else None
 
 
@@ -124,7 +130,8 @@ def _print_elements(call: Call) -> str:
 
 
 def _print_array(call: Call) -> str:
-    quoted = r"""CASE WHEN _text ~* '^(null)?$|[\s{},"\\]' THEN '"' || regexp_replace(_text, '["\\]', '\\\0', 'g') || '"'
+    quoted = r"""CASE WHEN _text ~* '^(null)?$|[\s{},"\\]'
+        THEN '"' || regexp_replace(_text, '["\\]', '\\\0', 'g') || '"'
         ELSE coalesce(_text, 'NULL') END"""
     texts = f"list_transform({_print_elements(call)}, lambda _text: {'_text' if '][' in call.types[0] else quoted})"
     return f"'{{' || array_to_string({texts}, ',') || '}}'"
@@ -158,7 +165,9 @@ def _extract_json(call: Call) -> str | None:
     """Read keys literally, although DuckDB would take some for paths or wildcards."""
     keys, is_path = [get_string(one) or "" for one in call.operands[1:]], "path" in call.name
     if any(re.match(r"\$[.[]" + r"|-\d+$" * is_path, one) for one in keys):
-        raise InvalidQueryError(f"{keys} could be keys or a path. For a path, use json_extract() or json_extract_string().")
+        raise InvalidQueryError(
+            f"{keys} could be keys or a path. For a path, use json_extract() or json_extract_string()."
+        )
     path = " || ".join(f"'/' || replace(replace(${at + 2}, '~', '~0'), '/', '~1')" for at in range(len(keys)))
     if not is_path:
         path = "$2" if keys[0].isidentifier() else f"CASE WHEN $2 ~ '^[0-9]+$' THEN $2 ELSE {path} END"
@@ -178,14 +187,16 @@ _TEXT_RULES: Final = (
     Rule("trim ltrim rtrim", 1, lambda call: f"{call.name}($1, ' ')"),
     Rule("lpad rpad", 2, lambda call: f"{call.name}($1, $2, ' ')", BOTH),
     Rule("upper", 1, """CASE WHEN contains($1, 'ß')
-        THEN array_to_string(list_transform(string_split($1, 'ß'), lambda _part: upper(_part)), 'ß') ELSE upper($1) END"""),
+        THEN array_to_string(list_transform(string_split($1, 'ß'), lambda _part: upper(_part)), 'ß')
+        ELSE upper($1) END"""),
     Rule("reverse", 1, "array_to_string(list_reverse(string_split($1, '')), '')"),
     Rule("initcap", 1, r"""array_to_string(list_transform(regexp_extract_all($1, '[\pL\p{Nd}]+|[^\pL\p{Nd}]+'),
         lambda _word: again(upper(_word[1])) || lower(_word[2:])), '')""", BOTH),
-    Rule("substring", r"\S+ UNKNOWN UNKNOWN", reject("Write substring(x FROM pattern), or give numbers without quotes.")),
-    Rule("substr substring", 2, "substr($1, CASE WHEN $2::BIGINT < 1 THEN 1 ELSE $2 END)"),
+    Rule("substring", r"\S+ UNKNOWN UNKNOWN",
+        reject("Write substring(x FROM pattern), or give numbers without quotes.")),
+    Rule("substr substring", 2, "substr($1, if($2::BIGINT < 1, 1, $2))"),
     Rule("substr substring", 3, guard("$3::BIGINT < 0", "The length of a substring must not be negative.",
-        "substr(substr($1, 1, greatest($2::BIGINT + $3 - 1, $3::BIGINT * 0)), CASE WHEN $2::BIGINT < 1 THEN 1 ELSE $2 END)")),
+        "substr(substr($1, 1, greatest($2::BIGINT + $3 - 1, $3::BIGINT * 0)), if($2::BIGINT < 1, 1, $2))")),
     Rule("overlay", 4, "again(substr($1, 1, $3 - 1)) || $2 || again(substr($1, $3 + $4))"),
     Rule("split_part", 3, "CASE WHEN $2 = '' THEN repeat($1, (abs($3::BIGINT) = 1)::INT) ELSE $0 END"),
     Rule("string_to_array", 2, """CASE WHEN $1 = '' THEN [] WHEN $2 = '' AND $1 IS NOT NULL THEN [$1]
@@ -203,6 +214,7 @@ _TEXT_RULES: Final = (
     Rule("::BLOB", "VARCHAR|JSON", r"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE encode($1) END", BOTH),
     Rule("encode convert_from convert_to", 2, with_constant(2, _convert_bytes), BOTH),
     Rule("decode", f"{TEXT} {TEXT}", with_constant(2, _convert_bytes), BOTH),
+    Rule("||", "BLOB UNKNOWN|UNKNOWN BLOB", "$1::BLOB || $2::BLOB"),
     Rule("length", "BLOB", "octet_length($1)", BOTH),
     Rule("octet_length", "VARCHAR|UNKNOWN", "strlen($1)"),
     Rule("sha256", "BLOB|UNKNOWN|NULL", "unhex(sha256($1::BLOB))"),
@@ -212,9 +224,11 @@ _TIME_RULES: Final = (
     Rule(f"{_TIME_CASTS} {_ALIKE} + - age time_bucket generate_series", None, _check_time_literals),
     Rule(_TIME_CASTS, "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE)),
     Rule("::TIME", "TIMESTAMPTZ", "$1::TIMESTAMP::TIME", BOTH),
-    Rule("::VARCHAR", "INTERVAL", r"""regexp_replace(regexp_replace(replace($0, 'month', 'mon'), '-1 [a-z]+', '\0s', 'g'),
+    Rule("::VARCHAR", "INTERVAL",
+        r"""regexp_replace(regexp_replace(replace($0, 'month', 'mon'), '-1 [a-z]+', '\0s', 'g'),
         '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"""),
-    Rule("-", "(DATE|TIMESTAMP|TIMESTAMPTZ) UNKNOWN", lambda call: f"again($1 - again($2::{call.types[0]}))" if "literal" in call.operands[1] else None),
+    Rule("-", "(DATE|TIMESTAMP|TIMESTAMPTZ) UNKNOWN",
+        lambda call: f"again($1 - again($2::{call.types[0]}))" if "literal" in call.operands[1] else None),
     Rule("-", "TIME TIME", "to_microseconds(date_diff('microsecond', $2, $1))", BOTH),
     Rule("date_trunc", r"\S+ DATE", "again(date_trunc($1, $2::TIMESTAMPTZ))"),
     Rule("date_trunc", 2, _truncate_era),
@@ -230,15 +244,18 @@ _ARRAY_RULES: Final = (
     Rule("unnest cardinality", r"\S+\]\[\]", lambda call: f"again({call.name}(flatten($1)))"),
     Rule("array_to_string", r"\S+\]\[\] .*", reject("array_to_string() takes no array of arrays. Use flatten().")),
     Rule("::LIST", r"\w+\[\]", _cast_elements),
-    Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+", lambda call: None if get_integer(call.operands[1]) else "($1)[greatest($2, 0)]"),
+    Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+",
+        lambda call: None if get_integer(call.operands[1]) else "($1)[greatest($2, 0)]"),
     Rule("ARRAY_SLICE", rf"{_ARRAY} \S+ \S+", _slice_array),
     Rule("::VARCHAR", _ARRAY, _print_array),
     Rule("array_to_string", f"{_ARRAY} .+", _join_array),
     Rule("array_length", 2, "nullif($0, 0)"),
     Rule("cardinality", _ARRAY, "len($1)", BOTH),
     Rule("array_remove", 2, "list_filter($1, lambda _kept: _kept IS DISTINCT FROM $2)", BOTH),
-    Rule("|| array_cat", f"{_ARRAY} ({_ARRAY}|NULL)|NULL {_ARRAY}", "CASE WHEN coalesce($1, $2) IS NOT NULL THEN list_concat($1, $2) END"),
-    Rule("||", f"{_ARRAY} UNKNOWN|UNKNOWN {_ARRAY}", reject("Add a cast to the text beside an array, or write ARRAY[x].")),
+    Rule("|| array_cat", f"{_ARRAY} ({_ARRAY}|NULL)|NULL {_ARRAY}",
+        "CASE WHEN coalesce($1, $2) IS NOT NULL THEN list_concat($1, $2) END"),
+    Rule("||", f"{_ARRAY} UNKNOWN|UNKNOWN {_ARRAY}",
+        reject("Add a cast to the text beside an array, or write ARRAY[x].")),
     Rule("||", rf"{_ARRAY} \w+", "list_append($1, $2)"),
     Rule("||", rf"\w+ {_ARRAY}", "list_prepend($1, $2)"),
     Rule("@>", f"{_ARRAY} {_ARRAY}", "$1 @> $2 AND ($1 IS NULL OR list_count($2) = len($2))"),
@@ -247,7 +264,8 @@ _ARRAY_RULES: Final = (
 _JSON_RULES: Final = (
     Rule("to_json", r"TIMESTAMP\w*", r"to_json(regexp_replace(replace($1::VARCHAR, ' ', 'T'), '[-+]\d\d$', '\0:00'))"),
     Rule("to_json", "INTERVAL", "to_json(again($1::VARCHAR))"),
-    Rule("to_json", "DOUBLE|FLOAT", "CASE WHEN isfinite($1) THEN again($1::VARCHAR)::JSON ELSE to_json(again($1::VARCHAR)) END"),
+    Rule("to_json", "DOUBLE|FLOAT",
+        "CASE WHEN isfinite($1) THEN again($1::VARCHAR)::JSON ELSE to_json(again($1::VARCHAR)) END"),
     Rule("to_json", "BLOB", r"to_json('\x' || lower(hex($1)))"),
     Rule("to_json array_to_json", _ARRAY, lambda call: f"to_json({_map_elements(call, 'again(to_json({0}))')})"),
     Rule("to_json row_to_json", "STRUCT|TUPLE", _convert_row),
@@ -262,6 +280,6 @@ _JSON_RULES: Final = (
     Rule("json_array_elements", 1, "unnest(json_extract($1, '$[*]'))", BOTH),
     Rule("json_array_elements_text", 1, "unnest(json_extract_string($1, '$[*]'))", BOTH),
     Rule(f"|| @> <@ {_COMPARISONS}", "(?=.*JSON)((JSON|UNKNOWN) ?)+", reject(
-        "JSON values cannot be compared or joined. Read a member with ->>, or use json_contains() or json_merge_patch().")),
+        "JSON values cannot be compared or joined. Use ->>, json_contains() or json_merge_patch().")),
 )  # fmt: skip
 RULES: Final = (*_TEXT_RULES, *_TIME_RULES, *_ARRAY_RULES, *_JSON_RULES)

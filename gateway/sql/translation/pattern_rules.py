@@ -89,14 +89,16 @@ def _find_substring(call: Call) -> str | None:
 
 
 def _guard_empty_match(call: Call, condition: str, template: str) -> str:
-    """Reject a pattern such as `a*`, whose empty match directly after another match the two engines count differently."""
+    """Reject a pattern such as `a*`, whose empty match after another match the two engines count differently."""
     may_be_empty = f"$2 ~ '[*?]|{{0' AND regexp_matches('', {_build_pattern(call, '')}) AND {condition}"
     return guard(may_be_empty, "The pattern must not match empty text here. Write + instead of *.", template)
 
 
 def _replace(call: Call, flags: str) -> str:
     # PostgreSQL has \& for the whole match, and keeps a backslash that starts no escape.
-    replacement = r"replace(regexp_replace(replace($3, '\\', chr(0)), '\\([^1-9&]|$)', chr(0) || '\1', 'g'), '\&', '\0')"
+    replacement = (
+        r"replace(regexp_replace(replace($3, '\\', chr(0)), '\\([^1-9&]|$)', chr(0) || '\1', 'g'), '\&', '\0')"
+    )
     start = rf"regexp_replace($1, {_build_pattern(call, flags)}, replace({replacement}, chr(0), '\\')"
     return _guard_empty_match(call, "$3 <> '' AND $2 NOT LIKE '^%'", f"{start}, 'g')") if "g" in flags else f"{start})"
 
@@ -108,7 +110,8 @@ def _split(call: Call, flags: str) -> str:
 
 RULES: Final = (
     # DuckDB parses the operator ~ as `regexp_matches`, and `rewriting.py` renames PostgreSQL's function of that name.
-    Rule("regexp_matches regexp_like", None, with_constant(3, lambda call, flags: f"$1 ~ ({_build_pattern(call, flags)})")),
+    Rule("regexp_matches regexp_like", None,
+        with_constant(3, lambda call, flags: f"$1 ~ ({_build_pattern(call, flags)})")),
     Rule("postgres_matches", None, with_constant(3, _find_matches)),
     Rule("regexp_match", None, with_constant(3, lambda call, flags: f"{_find_matches(call, flags)}[1]"), BOTH),
     Rule("substring", f"{TEXT} (UNKNOWN|VARCHAR)", _find_substring, BOTH),

@@ -45,7 +45,11 @@ def with_constant(number: int, build: Callable[[Call, str], str | None]) -> Call
     def act(call: Call) -> str | None:
         if (text := read_constant(call, number)) is None:
             raise InvalidQueryError(f"Argument {number} of {call.name}() must be a text literal or a parameter.")
-        if (template := build(call, text)) and call.operands[number - 1 :] and not (text and "literal" in call.operands[number - 1]):
+        if (
+            (template := build(call, text))
+            and call.operands[number - 1 :]
+            and not (text and "literal" in call.operands[number - 1])
+        ):
             # A parameter must stay in the statement, and may be null.
             return f"CASE WHEN ${number}::VARCHAR IS NOT NULL THEN {template} END"
         return template

@@ -9,7 +9,7 @@ from ..draft import Draft
 from ..expressions import get_function, get_string, make_cast, wrap
 from ..postgres.result_names import name_results
 from ..postgres.types import TYPES
-from . import format_rules, function_rules, pattern_rules, numbers, row_values, zone_rules
+from . import format_rules, function_rules, numbers, pattern_rules, row_values, zone_rules
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
 
 _LABELS: Final = {
@@ -26,7 +26,17 @@ def _name_type(call: Call) -> str:
     return f"'{next((one.sql_name for one in TYPES if one.name == name), name)}{'[]' * len(bracket)}'"
 
 
-_RULES: Final = index_rules([*row_values.RULES, *zone_rules.RULES, *pattern_rules.RULES, *function_rules.RULES, *format_rules.RULES, *numbers.RULES, Rule("pg_typeof", 1, _name_type)])
+_RULES: Final = index_rules(
+    [
+        *row_values.RULES,
+        *zone_rules.RULES,
+        *pattern_rules.RULES,
+        *function_rules.RULES,
+        *format_rules.RULES,
+        *numbers.RULES,
+        Rule("pg_typeof", 1, _name_type),
+    ]
+)
 
 
 def name_columns(draft: Draft) -> bool:

@@ -85,11 +85,10 @@ async def test_postgres_syntax_applies_only_with_the_dialect(tmp_path):
             ("set_config('jit', 'on', false)", "SET"),
             ("'missing'::regclass", "missing"),
             ("'ab' NOT SIMILAR TO 'a%'", "SIMILAR TO"),
-            ("to_char(now(), 'YYYY')", "strftime"),
+            ("to_char(now(), 'RM')", "strftime"),
             ("rate(1)", "Recipes for metrics"),
-            ("last(1, now())", "ORDER BY _ts"),
-            ("convert_from('a', 'UTF8')", "decode"),
-            ("'1'::jsonb", "json instead"),
+            ("convert_from('a', 'LATIN1')", "utf8"),
+            ("jsonb_set('1', '{}', '2')", "json instead"),
         ):
             with pytest.raises(InvalidQueryError, match=fact):
                 await read(sql, f"SELECT {expression}")

@@ -23,8 +23,8 @@ EVERYDAY = [
     ("format('%I.%I', 'a', $1)", ["B"], 'a."B"'),
     (r"max(x)::bytea FROM (SELECT '\x00fe'::bytea AS x)", [], b"\x00\xfe"),
     (r"decode('\x61fe'::bytea, 'ignore')", [], "a"),
-    ("[first(v, at), last(v, at)] FROM (VALUES (5, 2), (NULL, 3), (6, 1), (7, NULL)) r(v, at)", [], [6, None]),
-    ("last(v, at) OVER () FROM (VALUES (5, 2), (6, 1)) r(v, at)", [], 5),
+    ("[first(v, i), last(v, i)] FROM (VALUES (5, 2), (NULL, 3), (6, 1), (7, NULL)) r(v, i)", [], [6, None]),
+    ("last(v, i) OVER () FROM (VALUES (5, 2), (6, 1)) r(v, i)", [], 5),
 ]
 BY_DIALECT = {"substring('a2c' FROM '2')": ["2c", "2"], "'abc'::varchar(1)": ["abc", "a"], "'é' ~ '\\w'": [False, True]}
 
