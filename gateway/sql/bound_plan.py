@@ -8,7 +8,6 @@ CASE, which has the same type and is easy to find.
 # pyright: reportUnknownMemberType=false
 
 import json
-import re
 from collections.abc import Iterable, Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -26,8 +25,6 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 SERIALIZE_PLAN: Final = "SELECT json_serialize_plan(?, skip_default := true, skip_empty := true, skip_null := true)"
-_NOT_FINITE: Final = re.compile(r'"value":-?(?:nan|inf)\b')
-"""DuckDB writes such a constant as invalid JSON."""
 _MARK: Final = "~type "
 VALUE_TYPES: Final = {
     bool: "BOOLEAN", int: "INTEGER", float: "DOUBLE", Decimal: "DOUBLE", bytes: "BLOB", datetime: "TIMESTAMP",
@@ -46,7 +43,7 @@ def fetch_plan(connection: SqlConnection, parser: SqlParser, tree: Json) -> tupl
     """Return the plan of a statement, or None if DuckDB cannot bind it, and the length of DuckDB's response."""
     try:
         serialized = str(connection.compute(SERIALIZE_PLAN, [parser.format_sql(connection, tree)]))
-        plan: Json = json.loads(_NOT_FINITE.sub('"value":null', serialized))
+        plan: Json = json.loads(serialized.replace('"value":NAN', '"value":NaN'))  # Python reads only this spelling.
     except RecursionError:
         return None, 0
     except DuckDbError as error:
