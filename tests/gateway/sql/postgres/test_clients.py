@@ -94,7 +94,7 @@ async def test_psql_describes_the_readable_topics(tmp_path):
             assert rows[0][1] == "timestamp with time zone"
         for command, name in ((r"\l", "timesplit"), (r"\l+", "timesplit"), (r"\dn", "public")):
             assert [row[0] for row in await run(command)] == [name]
-        for command in (r"\df", r"\dew", r"\dL", r"\dO", r"\dx"):
+        for command in (r"\df", r"\des+", r"\dL", r"\dO", r"\dx"):
             assert await run(command) == []
 
 
