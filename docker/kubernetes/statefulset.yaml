@@ -79,6 +79,10 @@ spec:
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - name: TIMESPLIT_PEER
               value: 0.0.0.0:9192
+            - name: TIMESPLIT_POSTGRES # set this to 0.0.0.0:8432 to serve PostgreSQL clients
+              value: ""
+            - name: TIMESPLIT_POSTGRES_DIALECT # clients of release 0.2 may rely on duckdb
+              value: postgresql
             # Advertise the pod's DNS name, which stays the same when its address changes.
             - name: TIMESPLIT_ADVERTISE
               value: $(POD_NAME).timesplit-nodes.$(POD_NAMESPACE).svc
@@ -90,7 +94,7 @@ spec:
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: http, containerPort: 8080 }
-            - { name: postgres, containerPort: 8432 } # used if you set TIMESPLIT_POSTGRES to 0.0.0.0:8432
+            - { name: postgres, containerPort: 8432 }
             - { name: peer, containerPort: 9192 }
             - { name: signs, containerPort: 9192, protocol: UDP }
           # Unlike httpGet, the health check follows the TLS settings, and can present a client certificate.

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, aclosing
+from dataclasses import replace
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 import anyio.to_thread
@@ -14,11 +16,13 @@ import anyio.to_thread
 from sharding.access.interfaces import Requester
 from sharding.api.admission import get_ticket
 from sharding.errors import NotLeaderError, TimedOutError
+from store.errors import InvalidQueryError
 
 from ..materialized.statements import ViewStatement
+from ..sql.parameter_types import ParameterType
 from ..sql.postgres.dialect import PostgresDialect
 from ..sql.postgres.types import TEXT
-from ..sql.result_schema import SqlPlan
+from ..sql.result_schema import Parameters, SqlPlan
 from ..sql.service import SqlService
 from ..strict_mode import make_strict
 from . import messages
@@ -76,10 +80,28 @@ class PortalExecutor:
         if self._state.settings["client_min_messages"].lower() != "error":
             await self._send(messages.build_notice(state, text, detail=detail))
 
-    async def plan(self, query: str, values: Sequence[object] | None) -> SqlPlan:
+    async def plan(self, query: str, values: Parameters) -> SqlPlan:
         with self._admit():
-            dialect = self._state.dialect
-            return await self._sql.plan(query, values, self._requester, infer_types=values is None, dialect=dialect)
+            dialect, infers = self._state.dialect, isinstance(values, dict)
+            return await self._sql.plan(query, values, self._requester, infer_types=infers, dialect=dialect)
+
+    async def find_types(self, statement: PreparedStatement, bind: messages.Bind) -> Sequence[ParameterType] | None:
+        """Return the parameter types of a statement that was not described, or None if it needs its values for that."""
+        cache = self._sql.typed_plans
+        key = self._requester, self._state.dialect.is_postgresql, statement.text, statement.declared_oids
+        if (plan := cache.get(key)) is not None:
+            if self._sql.has_current_types(plan):
+                return plan.parameter_types
+            cache.remove_if(lambda other: other == key)
+        try:
+            plan = await statement.plan_types(self.plan)
+        except InvalidQueryError:
+            if any(is_binary and not oid for is_binary, oid in zip_longest(bind.parameter_formats, key[-1])):
+                raise
+            return None
+        if self._sql.has_current_types(plan):
+            cache.put(key, replace(plan, schema=None), 1_024 + 32 * (len(statement.text) + len(key[-1])))
+        return plan.parameter_types
 
     async def describe_statement(self, statement: PreparedStatement) -> None:
         self.check_runnable(statement)
@@ -92,7 +114,7 @@ class PortalExecutor:
                 "The statement's columns depend on the values of its parameters. Cast them, as in $1::bigint.",
             )
         statement.columns, statement.is_described = columns, True
-        await self._send(messages.build_parameter_description(statement.inferred_oids or ()))
+        await self._send(messages.build_parameter_description(statement.list_oids(statement.inferred_types or ())))
         await self._send(messages.NO_DATA if columns is None else _describe_columns(columns, ()))
 
     async def describe_portal(self, portal: Portal, *, reports_no_data: bool = True) -> None:
@@ -182,6 +204,7 @@ class PortalExecutor:
                 )
                 result = await make_strict(result) if self._state.is_on(STRICT) else result
                 portal.attach(list_columns(result.schema), result.batches)
+                statement.is_replaceable = False
                 portal.watch(get_ticket(), result.check_access)
                 for warning in result.meta.warnings:
                     await self.warn(SqlState.WARNING, warning.message, _DETAILS[warning.affects_result])

@@ -7,16 +7,21 @@ import math
 import re
 import struct
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime, time, timedelta
+from datetime import UTC, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from functools import partial
-from typing import Final
+from typing import Final, cast
 from uuid import UUID
 
+from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.model.timestamps import NanosecondTime
 
+from ..sql.number_texts import DECIMAL_DIGITS_MAX
+from ..sql.parameter_types import ParameterType
 from ..sql.postgres import types
+from ..sql.postgres.dialect import PostgresDialect
 from ..sql.postgres.types import BY_OID, PgType
+from ..sql.postgres.zones import localize
 from .errors import PostgresError, SqlState
 
 UNKNOWN_OIDS: Final = frozenset((0, 705))
@@ -38,13 +43,14 @@ _TIMESTAMP: Final = re.compile(
     r"(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d{1,6}(\d*))?)?))? ?(Z|UTC|[+-][\d:]+)?", re.ASCII
 )
 _INTERVAL: Final = re.compile(r"(?:([+-]?\d+) days?,? ?)?(?:([+-]?)(\d+):([0-5]\d):([0-5]\d(?:\.\d+)?))?", re.ASCII)
+_SHORT_NUMBER: Final = re.compile(rb"-?(\d+|[\d.]{1,15})")
 _BYTEA_ESCAPE: Final = re.compile(rb"\\(\\|[0-3][0-7][0-7]|)")
 _ARRAY_TOKEN: Final = re.compile(
     r'\s*+(?:([{},])|"((?>[^"\\]|\\.)*+)"|((?>\s*+(?:[^{},"\\\s]|\\.))++))', re.DOTALL | re.ASCII
 )
 
 
-def decode_parameter(data: bytes | None, oid: int, is_binary: bool) -> object:
+def decode_parameter(data: bytes | None, oid: int, is_binary: bool, zone: tzinfo = UTC) -> object:
     """Return the value of a parameter. A text of an unknown type is a string. Raises PostgresError if it is invalid."""
     if data is None:
         return None
@@ -54,7 +60,7 @@ def decode_parameter(data: bytes | None, oid: int, is_binary: bool) -> object:
             SqlState.NOT_SUPPORTED, f"A binary parameter has the unsupported type {oid}. Send it as text instead."
         )
     try:
-        return _unpack(bytes(data), kind) if is_binary else _parse(str(data, "utf-8"), kind)
+        return _unpack(bytes(data), kind) if is_binary else _parse(str(data, "utf-8"), kind, zone)
     except (ValueError, ArithmeticError, LookupError, struct.error) as error:
         reason = f": {str(error)[:200]}" if type(error) in {ValueError, OverflowError} else ""
         raise PostgresError(
@@ -63,9 +69,39 @@ def decode_parameter(data: bytes | None, oid: int, is_binary: bool) -> object:
         ) from error
 
 
-def _parse(text: str, kind: PgType) -> object:
+def decode_untyped(data: bytes, kind: ParameterType, dialect: PostgresDialect, *, is_binary: bool) -> object:
+    """Decode a parameter by its inferred type. In `duckdb`, text of another form counts as a quoted literal."""
+    is_lenient = not (dialect.is_postgresql or is_binary or kind.endswith("[]"))
+    own, zone = types.from_parameter_type(kind), dialect.zone
+    if kind is ParameterType.INSTANT:
+        own, zone = types.TIMESTAMPTZ, UTC
+    elif is_lenient and own is types.FLOAT8 and _SHORT_NUMBER.fullmatch(data):
+        own = types.NUMERIC  # `qty * $1` is an integer for "2".
+    try:
+        value = decode_parameter(data, own.oid, is_binary, zone)
+    except PostgresError:
+        if not is_lenient:
+            raise
+        return decode_parameter(data, 0, is_binary)
+    return _narrow(value)
+
+
+def _narrow(value: object) -> object:
+    """Make a whole decimal an integer, and the long expansion of a double, as asyncpg sends it, a double again."""
+    if not isinstance(value, Decimal):
+        return [*map(_narrow, cast("list[object]", value))] if isinstance(value, list) else value
+    if "." not in (text := f"{value:f}"):
+        return int(value) if len(text) <= DECIMAL_DIGITS_MAX else float(value)
+    return float(value) if len(text) > EXACT_DIGITS_MAX and float(value) == value else value
+
+
+def _parse(text: str, kind: PgType, zone: tzinfo) -> object:
     if kind.element is not None:
-        return _parse_array(text, kind.element)
+        return _parse_array(text, kind.element, zone)
+    if kind is types.INTERVAL:
+        return _parse_interval(text.strip(), zone)
+    if kind in _DATES:
+        return _parse_timestamp(text.strip(), kind, zone)
     if (parse := _PARSERS.get(kind.oid)) is None:
         return text
     return parse(text if kind is types.BYTEA else text.strip())
@@ -91,7 +127,7 @@ def _parse_bytes(text: str) -> bytes:
     return _BYTEA_ESCAPE.sub(lambda found: b"\\" if found[1] == b"\\" else bytes([int(found[1], 8)]), text.encode())
 
 
-def _parse_timestamp(text: str, *, kind: PgType) -> object:
+def _parse_timestamp(text: str, kind: PgType, session_zone: tzinfo) -> object:
     """Parse a date or timestamp. As in PostgreSQL, the types without a time zone ignore one."""
     if text.lower() in _INFINITE_TIMES:
         return text.lower()
@@ -101,20 +137,24 @@ def _parse_timestamp(text: str, *, kind: PgType) -> object:
     parsed = datetime.fromisoformat(f"{day}T{clock or '00:00'}{'Z' if zone in {'', 'UTC'} else zone}")
     if kind is types.DATE:
         return parsed.date()
-    parsed = parsed.astimezone(UTC) if kind is types.TIMESTAMPTZ else parsed.replace(tzinfo=None)
+    if kind is types.TIMESTAMPTZ:
+        parsed = parsed.astimezone(UTC) if zone else localize(parsed, session_zone)
+    else:
+        parsed = parsed.replace(tzinfo=None)
     nanosecond = int(below_us[:3].ljust(3, "0"))
     return NanosecondTime.of(parsed, nanosecond) if nanosecond else parsed
 
 
-def _parse_interval(text: str) -> timedelta | str:
+def _parse_interval(text: str, zone: tzinfo) -> timedelta | str:
     if not text or (found := _INTERVAL.fullmatch(text)) is None:
         return text.replace(" +", " ")  # DuckDB accepts no plus sign.
     days, sign, hours, minutes, seconds = found.groups("0")
     clock = timedelta(hours=int(hours), minutes=int(minutes), seconds=float(seconds))
-    return timedelta(days=int(days)) + (-clock if sign == "-" else clock)
+    total = timedelta(days=int(days)) + (-clock if sign == "-" else clock)
+    return total if zone is UTC or total.days == int(days) else text.replace(" +", " ")  # A day can have 23 hours.
 
 
-def _parse_array(text: str, element: PgType) -> list[object]:
+def _parse_array(text: str, element: PgType, zone: tzinfo) -> list[object]:
     stack: list[list[object]] = [[]]
     text, position, previous, count = text.rstrip(), 0, ",", 0
     while found := _ARRAY_TOKEN.match(text, position):
@@ -134,7 +174,7 @@ def _parse_array(text: str, element: PgType) -> list[object]:
                 return closed
         elif mark is None:
             value = re.sub(r"\\(.)", r"\1", bare or quoted, flags=re.DOTALL)
-            stack[-1].append(None if bare and bare.upper() == "NULL" else _parse(value, element))
+            stack[-1].append(None if bare and bare.upper() == "NULL" else _parse(value, element, zone))
         position, previous = found.end(), mark
     raise ValueError('an array is written like {1,2} or {"a b",NULL}')
 
@@ -217,9 +257,7 @@ _PARSERS: Final[Mapping[int, Callable[[str], object]]] = {
     types.FLOAT4.oid: lambda text: struct.unpack("!f", struct.pack("!f", float(text)))[0],
     types.FLOAT8.oid: float,
     types.NUMERIC.oid: _parse_numeric,
-    **{one.oid: partial(_parse_timestamp, kind=one) for one in _DATES},
     types.TIME.oid: lambda text: text if text == "24:00:00" else time.fromisoformat(text).replace(tzinfo=None),
-    types.INTERVAL.oid: _parse_interval,
     types.UUID.oid: UUID,
 }
 _NUMBER_LAYOUTS: Final = {

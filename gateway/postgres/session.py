@@ -14,6 +14,7 @@ from ..sql.service import SqlService
 from . import messages
 from .errors import PostgresError, SqlState, StaleStatementError, describe_error
 from .executor import ChangeView, PortalExecutor
+from .parameters import UNKNOWN_OIDS
 from .portals import Portal, Portals
 from .session_state import REPORTED, SessionState
 from .statements import PreparedStatement, PreparedStatements, parse_statements
@@ -158,8 +159,8 @@ class Session:
             raise PostgresError(
                 SqlState.SYNTAX, "A prepared statement must be a single statement. Send them separately."
             )
-        statement.declared_oids = parse.oids
-        if previous is not None and (previous.text, previous.declared_oids) == (statement.text, parse.oids):
+        statement.declared_oids = oids = tuple(0 if one in UNKNOWN_OIDS else one for one in parse.oids)
+        if previous is not None and (previous.text, previous.declared_oids) == (statement.text, oids):
             # Without its statement cache, asyncpg parses a statement again, and relies on the earlier description.
             statement = replace(previous, is_described=False)
         self._statements.add(parse.name, statement)
@@ -169,12 +170,16 @@ class Session:
         bind = messages.parse_bind(body)
         statement = self._statements.get(bind.statement)
         self._executor.check_runnable(statement)
-        if statement.needs_types(bind):
-            await statement.infer_types(self._executor.plan)
+        statement.is_replaceable = statement.command is None and bool(statement.text)
+        types = (
+            await self._executor.find_types(statement, bind)
+            if statement.needs_types(bind)
+            else statement.inferred_types
+        )
         if len(body) <= INLINE_CHARACTERS_MAX:
-            values = statement.decode_values(bind)
+            values = statement.decode_values(bind, types, self._state.dialect)
         else:
-            values = await anyio.to_thread.run_sync(statement.decode_values, bind)
+            values = await anyio.to_thread.run_sync(statement.decode_values, bind, types, self._state.dialect)
         await self._portals.add(bind.portal, Portal(statement, values, bind.result_formats))
         await self._send(messages.BIND_COMPLETE)
 
@@ -182,8 +187,13 @@ class Session:
         target = messages.parse_target(body)
         if target.is_portal:
             await self._executor.describe_portal(self._portals.get(target.name))
-        else:
-            await self._executor.describe_statement(self._statements.get(target.name))
+            return
+        statement = self._statements.get(target.name)
+        try:
+            await self._executor.describe_statement(statement)
+        finally:
+            if statement.columns is None and not statement.is_described:
+                self._statements.remove(target.name)  # For the client, the statement has not been prepared.
 
     async def _execute(self, body: bytes) -> None:
         execute = messages.parse_execute(body)

@@ -7,21 +7,21 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from decimal import Decimal
+from dataclasses import dataclass, replace
 from itertools import islice, zip_longest
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from store.errors import InvalidQueryError
 
 from ..sql.lexer import split_statements
-from ..sql.parameter_types import SAMPLE_VALUES
+from ..sql.parameter_types import DECIMAL_SAMPLE, SAMPLE_VALUES, ParameterType
 from ..sql.postgres import types
-from ..sql.result_schema import SqlPlan
+from ..sql.postgres.dialect import PostgresDialect
+from ..sql.result_schema import Parameters, SqlPlan
 from .commands import Command, Verb, parse_command
 from .errors import PostgresError, SqlState
 from .messages import Bind
-from .parameters import decode_parameter
+from .parameters import decode_parameter, decode_untyped
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -35,12 +35,12 @@ _SAMPLES: Final[dict[int, object]] = {
     types.INT2.oid: 1,
     types.INT4.oid: 1,
     types.FLOAT4.oid: 1.0,
-    types.NUMERIC.oid: Decimal(1),
+    types.NUMERIC.oid: DECIMAL_SAMPLE,
     types.VARCHAR.oid: "",
 }
 
-Planner = Callable[[str, Sequence[object] | None], Awaitable[SqlPlan]]
-"""Plans a query with these parameter values, or infers the types of the parameters if there are none."""
+Planner = Callable[[str, Parameters], Awaitable[SqlPlan]]
+"""Plans a query with a list of values, or infers the types of the parameters that a mapping has no sample for."""
 
 
 class Column(NamedTuple):
@@ -64,11 +64,13 @@ class PreparedStatement:
     text: str
     command: Command | None = None
     declared_oids: Sequence[int] = ()
-    inferred_oids: Sequence[int] | None = None
+    inferred_types: Sequence[ParameterType] | None = None
     columns: Sequence[Column] | None = None
     """The columns that the client was last given. It decodes rows by them unless it describes the portal."""
     is_described: bool = False
     """Whether `columns` is from a description of the statement, which holds for all of its portals."""
+    is_replaceable: bool = False
+    """Whether its query has failed to start. PostgreSQL would have rejected it, and its name would be free."""
 
     @property
     def query(self) -> str | None:
@@ -77,43 +79,52 @@ class PreparedStatement:
             return self.text or None
         return self.command.value if self.command.verb in {Verb.DECLARE, Verb.COPY} else None
 
-    async def infer_types(self, plan: Planner) -> list[Column] | None:
-        """Set `inferred_oids`, and return the query's columns unless they depend on the values of the parameters."""
-        if (query := self.query) is None:
-            self.inferred_oids = [oid or types.TEXT.oid for oid in self.declared_oids]
-            return None
-        found = await plan(query, None)
+    def list_oids(self, inferred: Sequence[ParameterType]) -> list[int]:
+        return [
+            oid or types.from_parameter_type(kind or ParameterType.TEXT).oid
+            for oid, kind in zip_longest(self.declared_oids, inferred)
+        ]
+
+    async def plan_types(self, plan: Planner) -> SqlPlan:
+        """Plan the statement, and order the types of its parameters by number. A sample of text may be invalid."""
+        samples = {str(at): one for at, oid in enumerate(self.declared_oids, 1) if (one := _SAMPLES.get(oid))}
+        found = await plan(self.query, samples) if self.query else SqlPlan(None, ())
         if {*found.parameters} != {str(i + 1) for i in range(min(len(found.parameters), PARAMETERS_MAX))}:
             raise PostgresError(SqlState.SYNTAX, "Number the parameters $1, $2 and so on, without gaps.")
         by_number = sorted(zip(map(int, found.parameters), found.parameter_types, strict=True))
-        inferred = [types.from_parameter_type(kind).oid for _, kind in by_number]
-        oids = [one or other or types.TEXT.oid for one, other in zip_longest(self.declared_oids, inferred)]
-        if oids != inferred:
+        return replace(found, parameter_types=[kind for _, kind in by_number])
+
+    async def infer_types(self, plan: Planner) -> list[Column] | None:
+        """Set `inferred_types`, and return the query's columns unless they depend on the values of the parameters."""
+        found = await self.plan_types(plan)
+        oids = self.list_oids(inferred := found.parameter_types)
+        if self.query and oids != [types.from_parameter_type(one).oid for one in inferred]:
             # The type of `SELECT $1` is the declared one. A sample may be invalid where the real values are not.
             with suppress(InvalidQueryError):
-                found = await plan(query, [_SAMPLES.get(oid) for oid in oids])
-        self.inferred_oids = oids
+                found = await plan(self.query, [_SAMPLES.get(oid) for oid in oids])
+        self.inferred_types = inferred
         return None if found.schema is None else list_columns(found.schema)
 
     def needs_types(self, bind: Bind) -> bool:
-        """Return whether a value without a type is binary, or may be an array or `bytea`. DuckDB converts the rest."""
-        return self.inferred_oids is None and any(
-            not oid and (is_binary or (data and (data[:1] == b"{" or b"\\" in bytes(data))))
-            for data, is_binary, oid in zip_longest(bind.values, bind.parameter_formats, self.declared_oids)
-        )
+        pairs = zip_longest(bind.values, self.declared_oids)
+        return self.inferred_types is None and any(data is not None and not oid for data, oid in pairs)
 
-    def decode_values(self, bind: Bind) -> list[object]:
-        oids = self.inferred_oids
-        if oids is None:
-            oids = [*self.declared_oids, *[0] * (len(bind.values) - len(self.declared_oids))]
-        if len(oids) != len(bind.values):
+    def decode_values(
+        self, bind: Bind, inferred: Sequence[ParameterType] | None, dialect: PostgresDialect
+    ) -> list[object]:
+        kinds = [ParameterType.TEXT] * len(bind.values) if inferred is None else inferred
+        if (count := max(len(kinds), len(self.declared_oids))) != len(bind.values):
             raise PostgresError(
                 SqlState.PROTOCOL_VIOLATION,
-                f"The statement has {len(oids)} parameters, but {len(bind.values)} values were bound.",
+                f"The statement has {count} parameters, but {len(bind.values)} values were bound.",
             )
         return [
-            None if data is None else decode_parameter(data, oid, is_binary)
-            for data, oid, is_binary in zip(bind.values, oids, bind.parameter_formats, strict=True)
+            decode_parameter(data, oid or 0, is_binary, dialect.zone)
+            if oid or kind is None or data is None
+            else decode_untyped(data, kind, dialect, is_binary=is_binary)
+            for data, is_binary, oid, kind in zip_longest(
+                bind.values, bind.parameter_formats, self.declared_oids, kinds
+            )
         ]
 
 
@@ -152,6 +163,8 @@ class PreparedStatements:
         return statement
 
     def add(self, name: str, statement: PreparedStatement) -> None:
+        if name in self._statements and self._statements[name].is_replaceable:
+            self.remove(name)
         if name in self._statements:
             raise PostgresError(SqlState.DUPLICATE_STATEMENT, f"The prepared statement {name[:100]!r} already exists.")
         size = self._size + _measure(name, statement)

@@ -22,6 +22,7 @@ from .fields.fidelity import Fidelity
 from .fields.resolver import FieldResolver
 from .fields.uses import list_stored
 from .match_recognize_table import PlannedMatch
+from .parameter_types import ParameterType
 from .parser import SqlParser
 from .postgres.dialect import PostgresDialect
 from .process import SqlConnection
@@ -64,6 +65,8 @@ class Draft:
     dialect: PostgresDialect | None = None
     scans: Mapping[str, ScanPlan] = field(default_factory=dict[str, ScanPlan])
     """The topics' events, if the statement is run."""
+    parameter_hints: dict[str, ParameterType] | None = None
+    """The types that the neighbours of parameters suggest, if the types of parameters are being inferred."""
     may_push_down: bool = False
     pushdown: Pushdown = field(default_factory=lambda: Pushdown([], []))
     warnings: list[TopicWarning] = field(default_factory=list[TopicWarning])

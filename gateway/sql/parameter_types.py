@@ -6,13 +6,15 @@ others, and each gets the first of `CANDIDATES` with which the statement is vali
 """
 
 import json
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from enum import StrEnum
 from typing import Final
 
 from .bound_plan import fetch_plan
-from .expressions import NULL, make_cast
+from .expressions import NULL, make_cast, make_integer, replace_node
 from .parser import SqlParser
 from .process import SqlConnection
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
@@ -31,6 +33,8 @@ class ParameterType(StrEnum):
     TIME = "TIME"
     TIMESTAMP = "TIMESTAMP"
     TIMESTAMP_UTC = "TIMESTAMP WITH TIME ZONE"
+    INSTANT = "TIMESTAMP_NS"
+    """A time in UTC that is described without a zone. The offset of a value still counts."""
     INTERVAL = "INTERVAL"
     TEXT_LIST = "VARCHAR[]"
     INTEGER_LIST = "BIGINT[]"
@@ -67,6 +71,9 @@ SAMPLE_VALUES: Final[Mapping[ParameterType, object]] = {
     ParameterType.OID_LIST: [1],
 }
 """A value of each type, for inferring the result schema before the real values are known."""
+DECIMAL_SAMPLE: Final = Decimal("1.5")
+_BY_SAMPLE: Final = {repr(one): kind for kind, one in reversed([*_SCALAR_SAMPLES.items()])}
+_BY_SAMPLE[repr(DECIMAL_SAMPLE)] = ParameterType.DECIMAL
 CANDIDATES: Final = (
     ParameterType.TEXT,
     ParameterType.DOUBLE,
@@ -94,15 +101,21 @@ _BY_DUCKDB_TYPE: Final[Mapping[str, ParameterType]] = {
 
 
 def infer_parameter_types(
-    connection: SqlConnection, tree: Json, names: Sequence[str], parser: SqlParser
+    connection: SqlConnection,
+    tree: Json,
+    names: Sequence[str],
+    parser: SqlParser,
+    samples: Mapping[str, object] | None = None,
 ) -> list[ParameterType]:
     """Return the type of each parameter of a statement whose tables come from `create_empty_table`. Blocks.
 
     A parameter is text if its context accepts text, or needs a type that `ParameterType` lacks, such as a struct.
+    `samples` has a value for each parameter whose type is already known.
     """
-    inference = _TypeInference(connection, tree, parser)
+    known = {name: kind for name, one in (samples or {}).items() if (kind := _BY_SAMPLE.get(repr(one)))}
+    inference = _TypeInference(connection, tree, parser, known)
     partners = _find_null_tests(tree)
-    pending = [name for name in names if name not in partners or partners[name] == name]
+    pending = [name for name in names if partners.get(name, name) == name and name not in known]
     while pending:  # Each round settles at least one parameter.
         inference.resolve(pending)
         # DuckDB omits a function call with a NULL argument from the plan, and with it the parameters inside.
@@ -114,6 +127,16 @@ def infer_parameter_types(
         name: _to_list(inference.types.get(name, ParameterType.TEXT)) for name in inference.lists
     }
     return [types.get(partners.get(name, name), ParameterType.TEXT) for name in names]
+
+
+def apply_hint(kind: ParameterType, hint: ParameterType | None) -> ParameterType:
+    """Replace DuckDB's type for a parameter by the one that its neighbours suggest, if that keeps more of a value."""
+    if hint is ParameterType.INSTANT:
+        return hint if kind is ParameterType.TIMESTAMP else kind
+    if hint not in {ParameterType.DOUBLE, ParameterType.DECIMAL} or hint is None:
+        return kind
+    numbers = {ParameterType.INTEGER: hint, ParameterType.DOUBLE: hint, ParameterType.INTEGER_LIST: _to_list(hint)}
+    return numbers.get(kind, kind)
 
 
 def find_cast_parameters(tree: Json) -> frozenset[str]:
@@ -136,7 +159,8 @@ def _find_null_tests(tree: Json) -> dict[str, str]:
             for test, other in (terms, reversed(terms)):
                 if (tested := _get_null_tested(test)) is not None and (uses := _list_uses(other)):
                     partners[get_text(tested, "identifier")] = get_text(uses[0], "identifier")
-    return partners
+    counts = Counter(get_text(one, "identifier") for one in _list_uses(tree))
+    return {name: other for name, other in partners.items() if counts[name] == 1}
 
 
 def _get_null_tested(node: Json) -> Json | None:
@@ -145,7 +169,7 @@ def _get_null_tested(node: Json) -> Json | None:
     return next((child for child in children if child.get("class") == "PARAMETER"), None)
 
 
-def _get_quantified(node: Json) -> Json | None:
+def get_quantified(node: Json) -> Json | None:
     """Return the parameter of `n = ANY(?)`, which is parsed as `n = ANY(SELECT unnest(?))`, or None."""
     if node.get("subquery_type") != "ANY":
         return None
@@ -210,8 +234,10 @@ def _read_types(plan: Json) -> dict[str, ParameterType]:
 class _TypeInference:
     """Plans variants of one statement. `types` has the parameters that are settled so far."""
 
-    def __init__(self, connection: SqlConnection, tree: Json, parser: SqlParser) -> None:
-        self.types: dict[str, ParameterType] = {}
+    def __init__(
+        self, connection: SqlConnection, tree: Json, parser: SqlParser, known: Mapping[str, ParameterType]
+    ) -> None:
+        self.types = {**known}
         self.lists: set[str] = set()
         """The parameters in `ANY(?)`. They are planned as one of their elements, whose type `types` has."""
         self._connection = connection
@@ -223,11 +249,14 @@ class _TypeInference:
             # A null test accepts any type, which would make the parameter ambiguous.
             if _get_null_tested(node) is not None:
                 node["children"] = [NULL]
-            elif (parameter := _get_quantified(node)) is not None:
+            elif (parameter := get_quantified(node)) is not None:
                 self.lists.add(get_text(parameter, "identifier"))
                 operands = {"left": node.pop("child"), "right": parameter}
                 node.update({"class": "COMPARISON", "type": node.pop("comparison_type"), **operands})
                 del node["subquery"], node["subquery_type"]
+        for node in _list_uses(self._tree):
+            if known.get(get_text(node, "identifier")) is ParameterType.INTEGER:
+                replace_node(node, make_cast(make_integer(1), "INTEGER"))  # `round` takes only such a constant.
         self._uses = [(node, {**node}) for node in _list_uses(self._tree)]
         self._arguments = {
             get_text(get_node(argument, "expression"), "identifier"): get_text(node, "function_name")
@@ -236,7 +265,7 @@ class _TypeInference:
             for argument in get_nodes(node, "arguments")
         }
         """The function or operator that each parameter is an argument of, if any."""
-        self._casts: dict[str, ParameterType] = {}
+        self._casts = {**known}
         """The types that DuckDB cannot infer, and that every later plan therefore states."""
         self._plans = self._characters = 0
 

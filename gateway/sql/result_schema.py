@@ -32,7 +32,7 @@ class SqlPlan:
     `schema` is None if it depends on parameter values that are not known yet. `parameters` is in binding order, and the
     names of `?` and `$1` parameters are numbers. `parameter_types` is in the same order, and empty unless requested.
     `cast_parameters` has the names of those that the statement casts to a type. `undeclared` has a warning for each
-    topic whose undeclared fields it reads.
+    topic whose undeclared fields it reads. `schemas` has those of the topics from which parameter types were inferred.
     """
 
     schema: "pa.Schema | None"
@@ -40,6 +40,7 @@ class SqlPlan:
     parameter_types: Sequence[ParameterType] = ()
     cast_parameters: frozenset[str] = frozenset()
     undeclared: Sequence[TopicWarning] = ()
+    schemas: Sequence[tuple[str, Schema | None]] = ()
 
 
 def table_schema(schema: Schema | None) -> "pa.Schema":
@@ -72,11 +73,13 @@ def list_parameters(tree: Json) -> Sequence[str]:
     return [get_text(entry, "key") for entry in entries]
 
 
-def list_stand_ins(names: Sequence[str], types: Sequence[ParameterType]) -> list[Parameters]:
+def list_stand_ins(
+    names: Sequence[str], types: Sequence[ParameterType], known: Mapping[str, object]
+) -> list[Parameters]:
     """Return sets of values to try in place of unknown parameters: samples of their types if known, and nulls."""
-    rows = [[SAMPLE_VALUES[one] for one in types]] if types else []
-    rows.append([None] * len(names))
-    return [row if all(map(str.isdecimal, names)) else dict(zip(names, row, strict=True)) for row in rows]
+    samples = [known.get(name, SAMPLE_VALUES[one]) for name, one in zip(names, types, strict=False)]
+    rows = [*[samples] * bool(types), [*map(known.get, names)]]
+    return [dict(zip(names, row, strict=True)) for row in rows]
 
 
 def check_bindable(connection: SqlConnection, tree: Json, parser: SqlParser) -> None:

@@ -28,6 +28,7 @@ from sharding.api.turns import Turns
 from store.errors import InvalidQueryError
 from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning
+from store.limits.lru_cache import BytesCache
 from store.model.events import ALL_TIME, TimeRange
 from store.model.fields import AttributeType
 from store.model.queries import RECORD_COLUMNS
@@ -58,10 +59,10 @@ from .local_times import reject_local_times
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows
-from .parameter_types import ParameterType, find_cast_parameters, infer_parameter_types
+from .parameter_types import ParameterType, apply_hint, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser
 from .passes import run_passes
-from .plan_cache import DirectPlan, PlanCache
+from .plan_cache import CACHE_BYTES, DirectPlan, PlanCache
 from .postgres.catalog import open_catalog
 from .postgres.dialect import PostgresDialect
 from .postgres.macros import define_macros, list_macros
@@ -111,6 +112,8 @@ class SqlService:
         self._parser = SqlParser()
         self._plans = PlanCache()
         self._postgres_plans = {is_postgresql: PlanCache() for is_postgresql in (False, True)}
+        self.typed_plans = BytesCache[object, SqlPlan](CACHE_BYTES)
+        """The parameter types of PostgreSQL clients' statements. Check an entry with `has_current_types`."""
         self._hidden = HiddenFields(node)
         self._sandboxes = Sandboxes(node)
         self._turns = Turns(engine.settings.statements_max)
@@ -201,7 +204,8 @@ class SqlService:
     ) -> SqlPlan:
         """Return the result schema and parameter names of a statement. Only undeclared fields make it read events.
 
-        `parameters` is None if the values are not known yet. `infer_types` also infers the types of the parameters.
+        `parameters` is None if the values are not known yet. `infer_types` also infers the types of the parameters,
+        and `parameters` then has samples of the types that are known.
 
         Raises: the same errors as `query`, except those that arise from computing the rows.
         """
@@ -215,7 +219,17 @@ class SqlService:
                 plan = await _infer_plan(
                     draft, parameters and _keep_nanoseconds(parameters, draft), executor, infer_types=infer_types
                 )
+            if (hints := draft.parameter_hints) is not None:
+                schemas = [(analyzed.statement.tables[name], one) for name, one in analyzed.schemas.items()]
+                schemas += [(one.topic, self._node.topics.get(one.topic).schema) for one in draft.matches.values()]
+                types = [*map(apply_hint, plan.parameter_types, map(hints.get, plan.parameters))]
+                plan = replace(plan, parameter_types=types, schemas=schemas)
             return plan if draft.fields is None else replace(plan, undeclared=draft.fields.describe_used())
+
+    def has_current_types(self, plan: SqlPlan) -> bool:
+        """Return whether the parameter types of a plan still hold. Any event can change those of undeclared fields."""
+        find = self._node.topics.find
+        return not plan.undeclared and all((topic := find(name)) and topic.schema == one for name, one in plan.schemas)
 
     async def analyze(
         self, text: str, requester: Requester | None, dialect: PostgresDialect | None
@@ -747,6 +761,7 @@ async def _infer_plan(
 
     tree, parser, names = draft.tree, draft.parser, list_parameters(draft.tree)
     is_typed = infer_types and bool(names)
+    draft.parameter_hints, parameters = {} if is_typed else None, None if infer_types else parameters
 
     def define_tables(connection: SqlConnection) -> tuple[Sequence[ParameterType], frozenset[str]]:
         casts = find_cast_parameters(tree) if is_typed else frozenset[str]()
@@ -754,12 +769,14 @@ async def _infer_plan(
         for name, schema in draft.list_tables().items():
             define = partial(create_empty_table, connection) if is_typed else connection.register
             define(name, schema.empty_table())
-        return infer_parameter_types(connection, tree, names, parser) if is_typed else (), casts
+        return infer_parameter_types(
+            connection, tree, names, parser, draft.inputs.parameters
+        ) if is_typed else (), casts
 
     types, casts = await executor.run(define_tables)
     if draft.statement.explain_prefix:
         return SqlPlan(pa.schema([("explain_key", pa.string()), ("explain_value", pa.string())]), names, types, casts)
-    for values in list_stand_ins(names, types) if parameters is None else [parameters]:
+    for values in list_stand_ins(names, types, draft.inputs.parameters) if parameters is None else [parameters]:
         try:
             infer = partial(infer_schema, tree=tree, values=values, parser=parser)
             return SqlPlan(label_schema(await executor.run(infer), draft.labels), names, types, casts)

@@ -10,6 +10,7 @@ from ..expressions import get_function, get_string, make_cast, wrap
 from ..postgres.result_names import name_results
 from ..postgres.types import TYPES
 from . import format_rules, function_rules, numbers, pattern_rules, row_values, zone_rules
+from .parameters import add_inference
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
 
 _LABELS: Final = {
@@ -47,7 +48,8 @@ def name_columns(draft: Draft) -> bool:
 def translate_expressions(draft: Draft) -> bool:
     if draft.dialect is None:
         return False
-    rewriter, binding = Rewriter(draft, _RULES), draft.binding
+    rules = _RULES if draft.parameter_hints is None else add_inference(_RULES)
+    rewriter, binding = Rewriter(draft, rules), draft.binding
     types, is_changed = rewriter.types, rewriter.rewrite()
     if draft.is_postgresql:
         function_rules.reject_json_order(rewriter.types)

@@ -94,9 +94,9 @@ EVIDENCE = (
     ),
     Group(
         "postgres",
-        "pgjdbc, pgx and Superset on the PostgreSQL listener",
-        "programs/test_postgres_drivers.py programs/test_superset.py",
-        "kafka pgjdbc pgx superset",
+        "Drivers, pgbouncer and Superset on the PostgreSQL listener",
+        "programs/test_postgres_clients.py programs/test_postgres_drivers.py programs/test_superset.py",
+        "kafka pgjdbc pgx postgres_clients superset",
     ),
     FLINK,
     Group(

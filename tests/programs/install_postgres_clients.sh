@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# The programs of test_postgres_clients.py. pgbouncer is only extracted, since installing its package starts a server.
+set -euo pipefail
+cd "$(dirname "$0")"
+command -v npm >/dev/null || ../install_packages.sh nodejs npm
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/timesplit/postgres-clients
+mkdir -p "$cache"
+cd "$cache"
+npm install --prefix . --silent --no-package-lock --no-audit --no-fund pg@8.23
+"${PYTHON:-python3}" -m pip install --quiet --upgrade --no-deps --target python adbc-driver-postgresql==1.13.0 \
+  connectorx==0.4.6
+if [[ ! -x usr/sbin/pgbouncer ]]; then
+  as_root=()
+  ((EUID == 0)) || as_root=(sudo)
+  "${as_root[@]}" apt-get update -qq
+  apt-cache depends pgbouncer | grep -Eo 'lib(event|c-?ares)\S*' | xargs apt-get download -qq pgbouncer
+  for package in ./*.deb; do dpkg -x "$package" . && rm "$package"; done
+fi
