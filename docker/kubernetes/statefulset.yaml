@@ -79,10 +79,9 @@ spec:
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - name: TIMESPLIT_PEER
               value: 0.0.0.0:9192
-            - name: TIMESPLIT_POSTGRES # set this to 0.0.0.0:8432 to serve PostgreSQL clients
-              value: ""
-            - name: TIMESPLIT_POSTGRES_DIALECT # clients of release 0.2 may rely on duckdb
-              value: postgresql
+            # Uncomment these two lines to serve PostgreSQL clients on timesplit:8432.
+            # - { name: TIMESPLIT_POSTGRES, value: "0.0.0.0:8432" }
+            # - { name: TIMESPLIT_POSTGRES_DIALECT, value: postgresql }
             # Advertise the pod's DNS name, which stays the same when its address changes.
             - name: TIMESPLIT_ADVERTISE
               value: $(POD_NAME).timesplit-nodes.$(POD_NAMESPACE).svc
