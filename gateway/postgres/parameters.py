@@ -71,7 +71,7 @@ def decode_parameter(data: bytes | None, oid: int, is_binary: bool, zone: tzinfo
 
 def decode_untyped(data: bytes, kind: ParameterType, dialect: PostgresDialect, *, is_binary: bool) -> object:
     """Decode a parameter by its inferred type. In `duckdb`, text of another form counts as a quoted literal."""
-    is_lenient = not (dialect.is_postgresql or is_binary or kind.endswith("[]"))
+    is_lenient = not (dialect.is_postgresql or is_binary or data[:1] == b"{")
     own, zone = types.from_parameter_type(kind), dialect.zone
     if kind is ParameterType.INSTANT:
         own, zone = types.TIMESTAMPTZ, UTC

@@ -14,7 +14,7 @@ from enum import StrEnum
 from typing import Final
 
 from .bound_plan import fetch_plan
-from .expressions import NULL, make_cast, make_integer, replace_node
+from .expressions import NULL, make_call, make_cast, make_string, replace_node
 from .parser import SqlParser
 from .process import SqlConnection
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
@@ -72,7 +72,7 @@ SAMPLE_VALUES: Final[Mapping[ParameterType, object]] = {
 }
 """A value of each type, for inferring the result schema before the real values are known."""
 DECIMAL_SAMPLE: Final = Decimal("1.5")
-_BY_SAMPLE: Final = {repr(one): kind for kind, one in reversed([*_SCALAR_SAMPLES.items()])}
+_BY_SAMPLE: Final = {repr(one): kind for kind, one in reversed([*SAMPLE_VALUES.items()])}
 _BY_SAMPLE[repr(DECIMAL_SAMPLE)] = ParameterType.DECIMAL
 CANDIDATES: Final = (
     ParameterType.TEXT,
@@ -92,10 +92,11 @@ PLANNED_CHARACTERS_MAX: Final = 1 << 22
 The characters are those of the syntax trees and plans in JSON, because a short statement can have a large plan.
 """
 _INTEGERS: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
-_BY_DUCKDB_TYPE: Final[Mapping[str, ParameterType]] = {
+BY_DUCKDB_TYPE: Final[Mapping[str, ParameterType]] = {
     **{one.value: one for one in ParameterType},
     **{sign + name: ParameterType.INTEGER for name in _INTEGERS for sign in ("", "U")},
     "FLOAT": ParameterType.DOUBLE,
+    "TIMESTAMPTZ": ParameterType.TIMESTAMP_UTC,
     **dict.fromkeys(("TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"), ParameterType.TIMESTAMP),
 }
 
@@ -202,10 +203,10 @@ def _iter_alternatives(expression: Json) -> Iterator[Json]:
 def _get_type(expression: Json) -> ParameterType:
     kind = get_node(expression, "return_type")
     if kind.get("id") != "LIST":
-        return _BY_DUCKDB_TYPE.get(get_text(kind, "id"), ParameterType.TEXT)
+        return BY_DUCKDB_TYPE.get(get_text(kind, "id"), ParameterType.TEXT)
     if (name := get_text(get_node(get_node(kind, "type_info"), "child_type"), "id")) == "UINTEGER":
         return ParameterType.OID_LIST
-    element = _BY_DUCKDB_TYPE.get(name)
+    element = BY_DUCKDB_TYPE.get(name)
     return ParameterType.TEXT if element is None else _to_list(element)
 
 
@@ -255,8 +256,12 @@ class _TypeInference:
                 node.update({"class": "COMPARISON", "type": node.pop("comparison_type"), **operands})
                 del node["subquery"], node["subquery_type"]
         for node in _list_uses(self._tree):
-            if known.get(get_text(node, "identifier")) is ParameterType.INTEGER:
-                replace_node(node, make_cast(make_integer(1), "INTEGER"))  # `round` takes only such a constant.
+            # `round`, `quantile_cont` and table functions need constants.
+            if (kind := known.get(name := get_text(node, "identifier"))) is not None:
+                element = ParameterType(kind.removesuffix("[]"))
+                text = make_string(str(SAMPLE_VALUES[element]).partition(",")[0])
+                value = make_cast(text, element.replace("BIGINT", "INTEGER"))
+                replace_node(node, value if kind is element or name in self.lists else make_call("list_value", value))
         self._uses = [(node, {**node}) for node in _list_uses(self._tree)]
         self._arguments = {
             get_text(get_node(argument, "expression"), "identifier"): get_text(node, "function_name")
@@ -265,7 +270,7 @@ class _TypeInference:
             for argument in get_nodes(node, "arguments")
         }
         """The function or operator that each parameter is an argument of, if any."""
-        self._casts = {**known}
+        self._casts: dict[str, ParameterType] = {}
         """The types that DuckDB cannot infer, and that every later plan therefore states."""
         self._plans = self._characters = 0
 

@@ -6,11 +6,12 @@ parameter beside them is a decimal. In `postgresql`, it also gets a sample value
 
 import re
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from ..expressions import is_constant
-from ..parameter_types import DECIMAL_SAMPLE, ParameterType, get_quantified
-from ..syntax_tree import get_text, walk
+from ..parameter_types import BY_DUCKDB_TYPE, DECIMAL_SAMPLE, SAMPLE_VALUES, ParameterType, get_quantified
+from ..syntax_tree import get_node, get_nodes, get_text, walk
 from .expression_types import INTEGER
 from .rules import BOTH, Call, Rule, RuleIndex, index_rules
 
@@ -36,6 +37,7 @@ def _suggest_type(call: Call) -> None:
     if not (nested := {get_text(one, "identifier") for one in walk([constants, array])} - {""}):
         return
     others = [one for one in call.operands if "identifier" not in one or one["identifier"] in draft.inputs.parameters]
+    others += [] if array else get_nodes(get_node(get_node(call.node, "subquery"), "node"), "select_list")
     names = {call.rewriter.types.find_name(one) for one in others}
     kind = next((kind for kind, pattern in _PATTERNS.items() if any(re.fullmatch(pattern, one) for one in names)), None)
     if kind is None or (not draft.is_postgresql and call.name in {"*", "/"}):
@@ -48,10 +50,32 @@ def _suggest_type(call: Call) -> None:
         hints |= {one: ParameterType.DECIMAL for one in nested if hints.get(one) is ParameterType.INTEGER}
     for name in nested & {get_text(one, "identifier") for one in [*constants, array or {}]}:
         hints.setdefault(name, kind)
-        if draft.is_postgresql and array is None and kind in _SAMPLES:
-            draft.inputs = replace(draft.inputs, parameters={name: _SAMPLES[kind], **draft.inputs.parameters})
+    if draft.is_postgresql and kind in _SAMPLES:
+        _assume(call, _SAMPLES[kind])
+
+
+def _follow_cast(call: Call) -> None:
+    """Take the type from a cast, which DuckDB does not do for the arguments of a table function."""
+    if "identifier" in call.operands[0]:
+        name, bracket, rest = call.rewriter.types.find_name(call.node).partition("[]")
+        if not rest and name not in {"DECIMAL", "UINTEGER"} and (kind := BY_DUCKDB_TYPE.get(name)):
+            _assume(call, SAMPLE_VALUES[ParameterType(kind + bracket)])
+
+
+def _assume(call: Call, sample: object) -> None:
+    samples = {get_text(one, "identifier"): sample for one in call.operands if "identifier" in one}
+    call.draft.inputs = replace(call.draft.inputs, parameters={**samples, **call.draft.inputs.parameters})
+
+
+_RULES: Final = (
+    Rule(_NAMES, None, _suggest_type, BOTH),
+    Rule("::INTEGER ::BIGINT ::DOUBLE ::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL ::LIST", None, _follow_cast),
+    Rule("abs ceil ceiling floor round sign trunc", 1, partial(_assume, sample=1.0)),
+    Rule("quantile_cont quantile_disc percentile_cont percentile_disc", 1, partial(_assume, sample=1.0), BOTH),
+    Rule("-", "DATE NULL|NULL DATE", partial(_assume, sample=SAMPLE_VALUES[ParameterType.DATE])),
+    Rule("generate_series", f"{INTEGER}( {INTEGER}| NULL)+|NULL {INTEGER}", partial(_assume, sample=1)),
+)
 
 
 def add_inference(rules: RuleIndex) -> RuleIndex:
-    own = index_rules([Rule(_NAMES, None, _suggest_type, BOTH)])
-    return rules | {key: [*first, *rules.get(key, ())] for key, first in own.items()}
+    return rules | {key: [*first, *rules.get(key, ())] for key, first in index_rules(_RULES).items()}
