@@ -132,7 +132,7 @@ def infer_parameter_types(
 
 def apply_hint(kind: ParameterType, hint: ParameterType | None) -> ParameterType:
     """Replace DuckDB's type for a parameter by the one that its neighbours suggest, if that keeps more of a value."""
-    if hint is ParameterType.INSTANT:
+    if hint is ParameterType.INSTANT or hint is ParameterType.TIMESTAMP_UTC:
         return hint if kind is ParameterType.TIMESTAMP else kind
     if hint not in {ParameterType.DOUBLE, ParameterType.DECIMAL} or hint is None:
         return kind

@@ -9,6 +9,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from store.model.fields import AttributeType
+
 from ..expressions import is_constant
 from ..parameter_types import BY_DUCKDB_TYPE, DECIMAL_SAMPLE, SAMPLE_VALUES, ParameterType, get_quantified
 from ..syntax_tree import get_node, get_nodes, get_text, walk
@@ -22,8 +24,8 @@ _NAMES: Final = (
 )
 _PATTERNS: Final = {
     ParameterType.INSTANT: "TIMESTAMP_NS|TIMESTAMPTZ",
-    ParameterType.DOUBLE: "DOUBLE|FLOAT",
-    ParameterType.DECIMAL: "HUGEINT|DECIMAL|NUMERIC|DIGITS",
+    ParameterType.DOUBLE: "DOUBLE",
+    ParameterType.DECIMAL: "HUGEINT|FLOAT|DECIMAL|NUMERIC|DIGITS",
     ParameterType.INTEGER: INTEGER,
 }
 _SAMPLES: Final = {ParameterType.DOUBLE: 1.0, ParameterType.DECIMAL: DECIMAL_SAMPLE, ParameterType.INTEGER: 1}
@@ -42,7 +44,11 @@ def _suggest_type(call: Call) -> None:
     kind = next((kind for kind, pattern in _PATTERNS.items() if any(re.fullmatch(pattern, one) for one in names)), None)
     if kind is None or (not draft.is_postgresql and call.name in {"*", "/"}):
         return  # A factor is a double in `duckdb`.
-    inputs = (one for other in others for one in draft.binding.list_inputs(other))
+    inputs = [one for other in others for one in draft.binding.list_inputs(other)]
+    if names == {"TIMESTAMPTZ"} and not any(
+        one.stored and one.stored.kind is AttributeType.TIMESTAMP_NS for one in inputs
+    ):
+        kind = ParameterType.TIMESTAMP_UTC
     is_undeclared = draft.fields and any(one.name in draft.fields.get_fields(one.table) for one in inputs)
     if kind is ParameterType.INTEGER and (is_undeclared or (not draft.is_postgresql and call.name in {"+", "-"})):
         kind = ParameterType.DECIMAL
@@ -70,8 +76,10 @@ def _assume(call: Call, sample: object) -> None:
 _RULES: Final = (
     Rule(_NAMES, None, _suggest_type, BOTH),
     Rule("::INTEGER ::BIGINT ::DOUBLE ::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL ::LIST", None, _follow_cast),
-    Rule("abs ceil ceiling floor round sign trunc", 1, partial(_assume, sample=1.0)),
+    Rule("abs ceil ceiling exp floor ln round sign sqrt trunc", "NULL", partial(_assume, sample=1.0)),
+    Rule("pow power ^", f"({INTEGER}|NULL) ({INTEGER}|NULL)", partial(_assume, sample=1.0)),
     Rule("quantile_cont quantile_disc percentile_cont percentile_disc", 1, partial(_assume, sample=1.0), BOTH),
+    Rule("+", r"TIMESTAMP\w* NULL", partial(_assume, sample=SAMPLE_VALUES[ParameterType.INTERVAL])),
     Rule("-", "DATE NULL|NULL DATE", partial(_assume, sample=SAMPLE_VALUES[ParameterType.DATE])),
     Rule("generate_series", f"{INTEGER}( {INTEGER}| NULL)+|NULL {INTEGER}", partial(_assume, sample=1)),
 )
