@@ -83,7 +83,8 @@ class ExpressionTypes:
         return re.sub(r"(?s)\(.*\)", "", self.find(value))
 
     def find(self, value: Json | Column) -> str:
-        if id(value) not in self._types:
+        is_parameter = not isinstance(value, Column) and "identifier" in value  # Inference may give it a type later.
+        if id(value) not in self._types or (is_parameter and self._types[id(value)] == "NULL"):
             self._types[id(value)] = "NULL"  # A recursive query takes its types from its first part.
             self._types[id(value)] = self._find_column(value) if isinstance(value, Column) else self._derive(value)
         return self._types[id(value)]

@@ -1,4 +1,4 @@
-"""Gives an untyped parameter the type of the numbers beside it, where DuckDB's choice would change its value. Blocks.
+"""Gives an untyped parameter the type of the operands beside it, where DuckDB's choice would change its value. Blocks.
 
 DuckDB's sums and date parts are integers, and an undeclared field is one only until its first fraction arrives. A
 parameter beside them is a decimal. In `postgresql`, it also gets a sample value, so that later rules know its type.

@@ -36,7 +36,7 @@ IN_POSTGRESQL = [
     ("ts::date - $1, (SELECT max(n) FROM unnest($2::int[]) u(n))", ["2026-03-27", "{9,10}"], [2, 10]),
     ("qty / $1 * $2, (qty + $3) / $1, $4 / qty, $5::numeric / 2", ["2", "2", "2", "15", "7"], [6, 4, 2, 3.5]),
     ("ts = $1, ts = ANY($2)", ["2026-03-29 00:30", '{"2026-03-29 00:30"}'], [True, True]),
-    ("ts + $1 = $2, ts + $3 = $4", ["24:00:00", "2026-03-29 23:30Z", "1 day", "2026-03-30 00:30"], [True, True]),
+    ("ts + $1 = $2, ts + $3 = $4", ["24:00:00", "2026-03-29 23:30Z", "2 days", "2026-03-31 00:30"], [True, True]),
 ]
 
 
@@ -59,6 +59,8 @@ async def check_values(uri, *, is_postgresql):
     assert [*await described.fetchrow(text, 7.1, 30.5, -1, 0.25)] == [False, True, False, 1.75]
     row = await described.fetchrow(EVENTS.format("max(qty) + $1, max(qty) / $2, sum(qty) * $3"), 1, 2, 2)
     assert repr([*row]) == repr([8, 3, Decimal(14)] if is_postgresql else [8.0, 3.5, 14.0])
+    if is_postgresql:
+        assert [*await described.fetchrow("SELECT abs($1), to_json($2::int)", -1.5, 1)] == [1.5, "1"]
     await described.close()
 
 
