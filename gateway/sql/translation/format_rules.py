@@ -97,10 +97,10 @@ def _print_number(call: Call, text: str) -> str:
         body = (
             f"regexp_replace(regexp_replace({body}, '0{{0,{scale - len(fraction.rstrip('9'))}}}$', ''), '^[.]$', '0.')"
         )
+    body = f"if(length({digits}) > {len(places)}, '{re.sub('[90]', '#', f'{whole}.{fraction}'.rstrip('.'))}', {body})"
     body = f"regexp_extract(_number, '-') || {body}"
     body = body if fill_mode else f"lpad({body}, {len(text) - len(suffix) + 1}, ' ')"
-    overflow = f"length({digits}) > {len(places)} OR _number LIKE '%n%'"
-    body = guard(overflow, f"A number does not fit the format {text!r}. Add more digits to it.", body)
+    body = guard("_number LIKE '%n%'", "to_char() takes only finite numbers. Cast others to text.", body)
     return f"list_transform([{rounded}], lambda _number: {body} || '{suffix}')[1]"
 
 

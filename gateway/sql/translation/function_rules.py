@@ -76,7 +76,9 @@ def _round_time(call: Call) -> str | None:
     step_us, value = 10 ** max(6 - size, 0), f"again($1{call.name})"
     # PostgreSQL rounds a half away from the year 2000.
     half = f"({step_us} - {0 if call.name == '::TIME' else f'(year({value}) < 2000)::INT'}) // 2"
-    return f"{value} + to_microseconds(coalesce({half} - (microsecond({value}) + {half}) % {step_us}, 0))"
+    rounded = f"{value} + to_microseconds(coalesce({half} - (microsecond({value}) + {half}) % {step_us}, 0))"
+    is_midnight = f"hour({rounded}) < hour({value})"
+    return f"if({is_midnight}, TIME '24:00:00', {rounded})" if call.name == "::TIME" else rounded
 
 
 def _check_time_literals(call: Call) -> None:
@@ -163,6 +165,8 @@ def _build_json(call: Call) -> str:
 
 def _extract_json(call: Call) -> str | None:
     """Read keys literally, although DuckDB would take some for paths or wildcards."""
+    if call.node.get("syntax_type") == "LAMBDA_KEYWORD":
+        return None
     keys, is_path = [get_string(one) or "" for one in call.operands[1:]], "path" in call.name
     if any(re.match(r"\$[.[]" + r"|-\d+$" * is_path, one) for one in keys):
         raise InvalidQueryError(
@@ -271,7 +275,9 @@ _JSON_RULES: Final = (
     Rule("to_json row_to_json", "STRUCT|TUPLE", _convert_row),
     Rule("json_object", f"{_ARRAY}.*", reject("json_object() takes no arrays. Use json_build_object().")),
     Rule("json_object json_array", None, _build_json),
-    Rule("LAMBDA ->> json_extract_path json_extract_path_text", "(JSON|UNKNOWN)( VARCHAR| UNKNOWN)+", _extract_json),
+    Rule("LAMBDA ->>", "(JSON|UNKNOWN) (VARCHAR|UNKNOWN)", _extract_json),
+    Rule("LAMBDA", 2, lambda call: "json_extract($1, $2)" if call.node["syntax_type"] == "SINGLE_ARROW" else None),
+    Rule("json_extract_path json_extract_path_text", rf"\S+( {TEXT})+", _extract_json),
     Rule("json_group_object", 2, lambda call: _replace_operands(call, "$1, again(to_json($2))")),
     Rule("::SMALLINT ::INTEGER ::BIGINT", "JSON", lambda call: f"$1::VARCHAR::DECIMAL(38, 0){call.name}"),
     Rule("json_typeof", 1, """CASE json_type($1) WHEN 'VARCHAR' THEN 'string'

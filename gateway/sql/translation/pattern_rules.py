@@ -64,7 +64,7 @@ def _build_pattern(call: Call, flags: str) -> str:
         # In PostgreSQL, the first quantifier decides whether the whole match is the longest or the shortest.
         raise InvalidQueryError("A pattern must not mix greedy and lazy quantifiers. Write [^x]* instead of .*?.")
     pattern = quote_literal(options + _FLAT_GROUP.sub(_prefer_longest, _TOKEN.sub(_translate, text)))
-    return f"{pattern} || left($2, 0)"  # The operand may be null, or a parameter that must stay in the statement.
+    return f"{pattern} || left($2::VARCHAR, 0)"  # The operand may be null, or a parameter that must stay.
 
 
 def _list_groups(call: Call) -> range:
@@ -114,7 +114,7 @@ RULES: Final = (
         with_constant(3, lambda call, flags: f"$1 ~ ({_build_pattern(call, flags)})")),
     Rule("postgres_matches", None, with_constant(3, _find_matches)),
     Rule("regexp_match", None, with_constant(3, lambda call, flags: f"{_find_matches(call, flags)}[1]"), BOTH),
-    Rule("substring", f"{TEXT} (UNKNOWN|VARCHAR)", _find_substring, BOTH),
+    Rule("substring", f"{TEXT} {TEXT}", _find_substring, BOTH),
     Rule("regexp_replace", rf"\S+ \S+ \S+( {TEXT})?", with_constant(4, _replace)),
     Rule("regexp_split_to_array", None, with_constant(3, _split)),
     Rule("regexp_split_to_table", 2, "unnest(again(regexp_split_to_array($1, $2)))"),
