@@ -6,6 +6,7 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
+from ..constant_times import fold_interval_us, fold_months
 from ..expressions import NULL, get_integer, get_string, list_sort_keys
 from ..lexer import tokenize
 from ..postgres.rewriting import rewrite_bytes
@@ -102,6 +103,16 @@ def _truncate_in_zone(_: Call, unit: str) -> str:
     return f"again(timezone($3, again(date_trunc($1, {local}))))"
 
 
+def _add_interval(call: Call) -> str | None:
+    """Add months, days and the rest in this order, which DuckDB reverses for a negative interval."""
+    time, at = ("$1", 1) if call.types[0] == "TIMESTAMPTZ" else ("$2", 0)
+    if fold_interval_us(call.operands[at], call.draft.inputs) is not None or fold_months(call.operands[at]):
+        return None
+    whole = f"${at + 1}::INTERVAL"
+    months, days = f"date_trunc('month', {whole})", f"date_trunc('day', {whole})"
+    return f" {call.name} ".join((time, months, f"({days} - {months})", f"({whole} - {days})"))
+
+
 def _replace_operands(call: Call, template: str) -> Json:
     """Return an aggregate with other operands, and with its own filter, order and window."""
     own = {name: one for name, one in call.node.items() if name != "alias"}
@@ -186,7 +197,7 @@ def reject_json_order(types: ExpressionTypes) -> None:
                 raise InvalidQueryError("JSON values cannot be sorted. Cast a member, as in (doc->>'a')::numeric.")
 
 
-_TEXT_RULES: Final = (
+_TEXT_RULES: Final[tuple[Rule, ...]] = (
     Rule("::VARCHAR ::BPCHAR ::CHAR", None, _cut_text),
     Rule("trim ltrim rtrim", 1, lambda call: f"{call.name}($1, ' ')"),
     Rule("lpad rpad", 2, lambda call: f"{call.name}($1, $2, ' ')", BOTH),
@@ -223,7 +234,7 @@ _TEXT_RULES: Final = (
     Rule("octet_length", "VARCHAR|UNKNOWN", "strlen($1)"),
     Rule("sha256", "BLOB|UNKNOWN|NULL", "unhex(sha256($1::BLOB))"),
 )  # fmt: skip
-_TIME_RULES: Final = (
+_TIME_RULES: Final[tuple[Rule, ...]] = (
     Rule("::TIMESTAMP ::TIMESTAMPTZ ::TIME", None, _round_time),
     Rule(f"{_TIME_CASTS} {_ALIKE} + - age time_bucket generate_series", None, _check_time_literals),
     Rule(_TIME_CASTS, "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE)),
@@ -233,6 +244,8 @@ _TIME_RULES: Final = (
         '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"""),
     Rule("-", "(DATE|TIMESTAMP|TIMESTAMPTZ) UNKNOWN",
         lambda call: f"again($1 - again($2::{call.types[0]}))" if "literal" in call.operands[1] else None),
+    Rule("+ -", "TIMESTAMPTZ INTERVAL", _add_interval),
+    Rule("+", "TIMESTAMPTZ UNKNOWN|INTERVAL TIMESTAMPTZ", _add_interval),
     Rule("-", "TIME TIME", "to_microseconds(date_diff('microsecond', $2, $1))", BOTH),
     Rule("date_trunc", r"\S+ DATE", "again(date_trunc($1, $2::TIMESTAMPTZ))"),
     Rule("date_trunc", 2, _truncate_era),
@@ -242,7 +255,7 @@ _TIME_RULES: Final = (
     Rule("make_date", 3, "make_date($1 + ($1 < 0)::INT, $2, $3)"),
     Rule("statement_timestamp", 0, "now()", BOTH),
 )  # fmt: skip
-_ARRAY_RULES: Final = (
+_ARRAY_RULES: Final[tuple[Rule, ...]] = (
     Rule("ARRAY_EXTRACT ARRAY_SLICE", "JSON .*", reject("JSON has no subscripts here. Use -> or ->>.")),
     Rule("ARRAY_SLICE", r"\S+\]\[\] .*", reject("An array of arrays cannot be sliced. Use list_slice().")),
     Rule("unnest cardinality", r"\S+\]\[\]", lambda call: f"again({call.name}(flatten($1)))"),
@@ -265,7 +278,7 @@ _ARRAY_RULES: Final = (
     Rule("@>", f"{_ARRAY} {_ARRAY}", "$1 @> $2 AND ($1 IS NULL OR list_count($2) = len($2))"),
     Rule("<@", f"{_ARRAY} {_ARRAY}", "again($2 @> $1)"),
 )  # fmt: skip
-_JSON_RULES: Final = (
+_JSON_RULES: Final[tuple[Rule, ...]] = (
     Rule("to_json", r"TIMESTAMP\w*", r"to_json(regexp_replace(replace($1::VARCHAR, ' ', 'T'), '[-+]\d\d$', '\0:00'))"),
     Rule("to_json", "INTERVAL", "to_json(again($1::VARCHAR))"),
     Rule("to_json", "DOUBLE|FLOAT",
