@@ -68,6 +68,7 @@ def build_direct_plan(
         is_latest=bool(statement.latest),
         topic_schema=topic_schema,
         schema=schema,
+        is_postgresql=statement.is_postgresql,
         parameters=frozenset(list_parameters(statement.tree)),
         attributes=None if columns is None else frozenset(one for one in attributes if one.lower() in columns),
         reads_attributes=columns is None or not columns <= RECORD_COLUMNS,

@@ -70,7 +70,8 @@ class Draft:
     may_push_down: bool = False
     pushdown: Pushdown = field(default_factory=lambda: Pushdown([], []))
     warnings: list[TopicWarning] = field(default_factory=list[TopicWarning])
-    labels: list[Label] = field(default_factory=list[Label])
+    labels: Sequence[Label] | None = None
+    """The result columns that the binder knows, in the dialect `postgresql`."""
     needs_event_order: bool = False
     orders_quoted_numbers: bool = False
     topic_binding: Binding = field(default_factory=Binding)

@@ -55,6 +55,7 @@ class DirectPlan:
     attributes: AbstractSet[str] | None
     reads_time: bool
     reads_attributes: bool
+    is_postgresql: bool = False
 
     def has_schema(self, schema: Schema | None) -> bool:
         """Compare the declarations. A snapshot's schema also has topic settings, on which no plan depends."""

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 Parameters = Sequence[object] | Mapping[str, object]
 Label = tuple[str, str]
-"""The name and the type of a result column in PostgreSQL. Each is empty if the Arrow field tells it."""
+"""The name and the type of a result column in PostgreSQL. The type is empty if the Arrow type tells it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,14 +56,17 @@ def view_schema() -> "pa.Schema":
     return make_nullable_schema(record_schema(is_late=False), {name: name for name in COLUMNS})
 
 
-def label_schema(schema: "pa.Schema", labels: Sequence[Label]) -> "pa.Schema":
-    """Attach labels to the first fields, because their names must be unique, and Arrow lacks some types."""
-    for at, (own, (name, kind)) in enumerate(zip(schema.names, labels, strict=False)):
-        is_numbered = name and own.rpartition("_")[0] == name
-        if kind or is_numbered:
-            schema = schema.set(
-                at, schema.field(at).with_metadata({"name": name if is_numbered else own, "type": kind})
-            )
+def label_schema(schema: "pa.Schema", labels: Sequence[Label] | None) -> "pa.Schema":
+    """Attach labels to fields as metadata, because the fields' names must be unique, and Arrow lacks some types."""
+    if labels is None:
+        return schema
+    names, fields = [name for name, _ in labels], {*schema.names}
+    kinds = dict(zip(deduplicate_names(names), (kind for _, kind in labels), strict=True))
+    for at, own in enumerate(schema.names):
+        stem, _, number = own.rpartition("_")
+        name = stem if number.isdigit() and stem in fields and own not in names else own
+        if (kind := kinds.get(own) or "oid" * (str(schema.field(at).type) == "uint32")) or name != own:
+            schema = schema.set(at, schema.field(at).with_metadata({"name": name, "type": kind}))
     return schema
 
 

@@ -343,7 +343,8 @@ class SqlService:
             return None
         warnings = await snapshot.find_warnings(plan.attributes)
         warnings = warnings if plan.reads_time else omit_mistimed(warnings)
-        warnings = [*warnings, *await self._check_hidden(plan.hidden, {plan.topic: snapshot}, spans, request)]
+        hidden = await self._check_hidden(plan.hidden, {plan.topic: snapshot}, spans, request, plan.is_postgresql)
+        warnings = [*warnings, *hidden]
         if plan.is_latest:
             latest = await executor.run(
                 lambda _: select_latest(snapshot.scan_plan, bound.query.conditions, snapshot.prefix)
@@ -372,10 +373,14 @@ class SqlService:
         snapshots: Mapping[str, StreamSnapshot],
         spans: Mapping[str, TimeRange],
         request: _Request,
+        is_postgresql: bool,
     ) -> list[TopicWarning]:
         if not names or request.purpose not in Purpose.RUN | Purpose.DEFINE:
             return []
-        return await self._hidden.check(names, snapshots, spans, request.inputs.now_us or 0, request.executor)
+        found = await self._hidden.check(names, snapshots, spans, request.inputs.now_us or 0, request.executor)
+        if found and is_postgresql:  # PostgreSQL would read the field.
+            raise InvalidQueryError(found[0].message)
+        return found
 
     async def _open(self, analyzed: AnalyzedStatement, request: _Request) -> _OpenStatement:
         """Authorize a statement, take the snapshots that its purpose needs, and resolve its undeclared fields."""
@@ -427,7 +432,7 @@ class SqlService:
             parser=self._parser,
             current_binding=binding,
             dialect=analyzed.dialect,
-            warnings=await self._check_hidden(hidden, snapshots, spans, request),
+            warnings=await self._check_hidden(hidden, snapshots, spans, request, statement.is_postgresql),
         )
         if purpose is Purpose.RUN and not statement.explain_prefix and draft.has_quoted_numbers():
             draft.orders_quoted_numbers = await executor.run(lambda _: OrderCheck(draft, binding).watch_shapes())
@@ -512,7 +517,7 @@ class SqlService:
             reader = _start_query(draft, parameters)
             if statement.explain_prefix:
                 reader = add_scan_summary(reader, draft.scans, tables, draft.pushdown, scanned, statement.latest)
-            schema = label_schema(_deduplicate_columns(reader.schema), () if statement.explain_prefix else draft.labels)
+            schema = label_schema(_deduplicate_columns(reader.schema), draft.labels)
             return _StartedQuery(schema, reader, len(draft.pushdown.tables), read_chunk(reader))
 
         with _explain_errors(draft):

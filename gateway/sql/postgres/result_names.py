@@ -14,9 +14,9 @@ _POSTGRESQL_CALLS: Final = _CALLS | {
     "ARRAY_CONSTRUCTOR": "array", "GROUPING_FUNCTION": "grouping", "EXISTS": "exists", "trim": "btrim",
     "quantile_cont": "percentile_cont", "quantile_disc": "percentile_disc",
     **dict.fromkeys([*UNITS_US, *UNITS_MONTHS], "interval"),
-    **dict.fromkeys(("regexp_full_match", "like_escape", "ilike_escape"), ""),
+    **dict.fromkeys(("like_escape", "ilike_escape", "not_like_escape", "not_ilike_escape"), ""),
 }  # fmt: skip
-_TYPES: Final = {
+TYPE_NAMES: Final = {
     "integer": "int4", "bigint": "int8", "smallint": "int2", "double": "float8", "float": "float4", "boolean": "bool",
     "decimal": "numeric", "timestamp with time zone": "timestamptz",
 }  # fmt: skip
@@ -43,7 +43,7 @@ def name_results(tree: Json, *, is_postgresql: bool, may_hide: bool = False) -> 
 
 
 def fold_aliases(tree: Json, text: str) -> None:
-    """Convert unquoted aliases to lower case, and number the columns of VALUES from 1. Raises: InvalidQueryError."""
+    """Convert unquoted aliases to lower case, and name the columns of VALUES and series. Raises: InvalidQueryError."""
     quoted = {one[0][1:-1].replace('""', '"') for one in iter_tokens(text if '"' in text else "") if one[0][0] == '"'}
 
     def fold(name: str) -> str:
@@ -51,13 +51,15 @@ def fold_aliases(tree: Json, text: str) -> None:
 
     for node in walk(tree):
         node |= {one: [*map(fold, get_strings(node, one))] for one in ("column_name_alias", "aliases") if one in node}
+        if "alias" in node and get_node(node, "function").get("function_name") in {"generate_series", "unnest"}:
+            node.setdefault("column_name_alias", [fold(get_text(node, "alias"))])
         if "select_list" not in node:
             continue
-        if rows := cast("list[list[Json]]", get_node(node, "from_table").get("values")):
-            if node["select_list"] == [{"class": "STAR", "type": "STAR"}]:
-                node["select_list"] = [
-                    make_reference(f"col{at}") | {"alias": f"column{at + 1}"} for at in range(len(rows[0]))
-                ]
+        rows = cast("list[list[Json]]", get_node(node, "from_table").get("values"))
+        if rows and node["select_list"] == [{"class": "STAR", "type": "STAR"}]:
+            node["select_list"] = [
+                make_reference(f"col{at}") | {"alias": f"column{at + 1}"} for at in range(len(rows[0]))
+            ]
         items = dict[str, Json]()
         for item in (one for one in get_nodes(node, "select_list") if "alias" in one):
             name = item["alias"] = fold(get_text(item, "alias"))
@@ -68,6 +70,12 @@ def fold_aliases(tree: Json, text: str) -> None:
             if item and item["alias"] != fold(get_path(key)[0]) and get_path(item)[-1:] != [name]:
                 # Within an expression, DuckDB prefers a table's column to an alias in another case.
                 wrap(key, lambda one: {"class": "OPERATOR", "type": "OPERATOR_COALESCE", "children": [one]})
+
+
+def is_infix(call: Json) -> bool:
+    """Return whether a call was written as an operator, which follows its first argument in the text."""
+    positions = [at for one in walk(call) if isinstance(at := one.get("query_location"), int)]
+    return bool(positions) and min(positions) != call.get("query_location")
 
 
 def is_extract(node: Json) -> bool:
@@ -97,7 +105,7 @@ def _derive_name(item: Json) -> str:
         kind = get_nodes(kind, "children")[0]
     name = "case" if item["class"] == "CASE" else get_text(kind, "type_name").lower()
     is_double = name == "float" and kind.get("query_location_length") == len("float")
-    return _find_inner_name(item) or ("float8" if is_double else _TYPES.get(name, name)) or "?column?"
+    return _find_inner_name(item) or ("float8" if is_double else TYPE_NAMES.get(name, name)) or "?column?"
 
 
 def _find_inner_name(item: Json) -> str:
@@ -112,8 +120,12 @@ def _find_inner_name(item: Json) -> str:
             if "select_list" in one
         )
         return get_text(first, "alias") or _derive_name(first) or _find_inner_name(first)
+    if get_text(item, "function_name").startswith("postgres_"):  # A cast has become this call.
+        return _find_inner_name(get_arguments(item)[0])
     if item["class"] == "COLUMN_REF":
         return fold_name(get_path(item)[-1])
-    name = "" if item.get("is_operator") else get_text(item, "function_name").lower()
+    name = get_text(item, "function_name").lower()
+    name = "" if item.get("is_operator") or (name.startswith("regexp_") and is_infix(item)) else name
+    name = "array" if name == "array_agg" and "query_location" not in item else name
     key = name or get_text(item, "subquery_type") or get_text(item, "type")
     return "extract" if is_extract(item) else _POSTGRESQL_CALLS.get(key, name)

@@ -25,7 +25,7 @@ from ..expressions import (
 )
 from ..parser import make_select
 from ..syntax_tree import Json, get_node, get_nodes, get_path, get_root, get_strings, get_text, walk
-from .result_names import fold_aliases, name_results
+from .result_names import fold_aliases, is_infix, name_results
 from .spelling import JSON_OPERATORS
 
 _FUNCTIONS: Final = {
@@ -187,7 +187,7 @@ def _select_members(node: Json) -> bool:
 def _rewrite_namesake(node: Json, *, is_postgresql: bool) -> bool:
     """Rewrite a call that DuckDB accepts, but for which it returns another result. Raises: InvalidQueryError."""
     name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
-    if name == "regexp_full_match" and _is_infix(node):
+    if name == "regexp_full_match" and is_infix(node):
         raise InvalidQueryError("SIMILAR TO is not supported. Use LIKE, or ~ with a regular expression.")
     if name == "regexp_matches" and is_postgresql and "query_location" in node and not _is_infix(node):
         replace_node(node, _call("unlist", [_call("postgres_matches", arguments)]))  # `unnest` would flatten it.
@@ -335,12 +335,6 @@ def _read_array(node: Json) -> list[Json] | None:
 
 def _get_cast_type(node: Json) -> str:
     return get_text(get_node(node, "type_expr"), "type_name").lower()
-
-
-def _is_infix(call: Json) -> bool:
-    """Return whether a call was written as an operator, which follows its first argument in the text."""
-    positions = [at for one in walk(call) if isinstance(at := one.get("query_location"), int)]
-    return bool(positions) and min(positions) != call.get("query_location")
 
 
 def _make_constant(literal: Json) -> Json:

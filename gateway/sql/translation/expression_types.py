@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 INTEGER: Final = "(U?(TINYINT|SMALLINT|INTEGER|BIGINT))"
 _STORED: Final = {
-    "_key": "BLOB", "_value": "BLOB", "_partition": "INTEGER", "long": "BIGINT", "double": "DOUBLE", "json": "VARCHAR",
+    "_key": "BLOB", "_value": "BLOB", "long": "BIGINT", "double": "DOUBLE", "json": "VARCHAR",
     "string": "VARCHAR", "boolean": "BOOLEAN", "timestamp": "TIMESTAMPTZ", "timestamp(us)": "TIMESTAMPTZ",
     "timestamp(ns)": "TIMESTAMP_NS",
 }  # fmt: skip
@@ -40,7 +40,7 @@ _ROUNDING: Final = "round trunc floor ceil ceiling sign"
 _POWERS: Final = "sqrt exp ln log log10 power pow ^"
 _KEEPING: Final = (
     f"{_ROUNDING} + - * % @ mod abs sum min max greatest least nullif CASE_EXPR OPERATOR_COALESCE lag lead first_value"
-    " last_value nth_value mode quantile_disc"
+    " last_value nth_value"
 )
 _RESULTS: Final = [
     (frozenset(names.split()), re.compile(signature), result)
@@ -53,12 +53,15 @@ _RESULTS: Final = [
         ("-", "BIGINT: (DATE|UNKNOWN) (DATE|UNKNOWN)", "INTEGER"),
         ("gcd lcm", "BIGINT:( INTEGER| SMALLINT)+", "INTEGER"),
         ("sum", "HUGEINT: (INTEGER|SMALLINT)", "BIGINT"),
+        ("regr_count", "UINTEGER:.*", "BIGINT"),
+        ("% & | mod greatest least CASE_EXPR OPERATOR_COALESCE", "SMALLINT:.*INTEGER.*", "INTEGER"),
+        # DuckDB rounds the other operand of a CASE or a UNION unless a decimal leaves room for its fraction.
+        *(("sum *", rf"DECIMAL\(38,{scale}\):.*", f"DECIMAL({26 + scale},{scale})") for scale in range(10)),
         ("date_part", "BIGINT:.*", "DOUBLE"),
         ("extract", "(BIGINT|DOUBLE):.*", "NUMERIC"),
         (_ROUNDING, rf"\w+: ({INTEGER}|DOUBLE|FLOAT)", "DOUBLE"),
         (_POWERS, f"DOUBLE: {INTEGER}", "DOUBLE"),
         ("power pow ^", f"DOUBLE: {INTEGER} {INTEGER}", "DOUBLE"),
-        ("sign", ".*", "NUMERIC"),
         ("::DECIMAL", "DOUBLE: (DOUBLE|FLOAT|DIGITS)", "DIGITS"),
         (_KEEPING, r"DOUBLE:(?!.*(DOUBLE|FLOAT|NUMERIC|\?)).*DIGITS.*", "DIGITS"),
         (
@@ -69,6 +72,7 @@ _RESULTS: Final = [
     )
 ]  # fmt: skip
 """The calls whose type is not DuckDB's: their names, a pattern for `DuckDB's type: operands`, and PostgreSQL's type."""
+_CONVERTED: Final = {name for names, _, result in _RESULTS if result not in _STAND_INS for name in names}
 
 
 class ExpressionTypes:
@@ -77,6 +81,13 @@ class ExpressionTypes:
         self.calls: dict[int, tuple[Json, str, Sequence[Json], Sequence[Json]]] = {}
         """Each expression by its id, with its name and operands before any rewrite, and the queries around it."""
         self._types: dict[int, str] = {}
+        self._casts: dict[int, str] = {}
+
+    def find_cast(self, call: Json) -> str | None:
+        """Return the type to which DuckDB's result must be converted, if any."""
+        if self.calls[id(call)][1] in _CONVERTED:
+            self.find(call)
+        return self._casts.get(id(call))
 
     def find_name(self, value: Json | Column) -> str:
         """Return a type without its precision or its members."""
@@ -106,11 +117,15 @@ class ExpressionTypes:
 
     def _find_column(self, column: Column) -> str:
         if column.stored:
-            return _STORED.get(column.stored.stored if column.stored.stored[:1] == "_" else "") or _STORED.get(
-                column.stored.kind or "", "?"
+            return (
+                _STORED.get(column.stored.kind or column.stored.stored, "?")
+                if column.name != "_partition"
+                else "INTEGER"
             )
         found = {*map(self.find, self._list_inputs(column))}
-        kinds = sorted(found - {"NULL", "UNKNOWN"}) or ["VARCHAR" if found else "?"]
+        kinds = sorted(found - {"NULL", "UNKNOWN"}) or [
+            "VARCHAR" if column.source and found else max(found, default="?")
+        ]
         if len(kinds) == 1 or "?" in kinds:
             return kinds[0]
         kind = self._describe(make_call("greatest", *(make_reference(f"~{at}") for at in range(len(kinds)))), kinds)
@@ -131,6 +146,7 @@ class ExpressionTypes:
             kind = self._describe_call(node, keeps_constants=True)
         for names, signature, result in _RESULTS:
             if name in names and signature.fullmatch(" ".join([f"{kind}:", *map(self.find_name, operands)])):
+                self._casts[id(node)] = result if result != kind and result not in _STAND_INS else ""
                 return result
         return kind
 

@@ -7,20 +7,24 @@ from store.errors import InvalidQueryError
 
 from ..bindings import Column
 from ..expressions import get_call_orders, get_integer, get_string, replace_expressions
+from ..hidden_columns import nest_source
 from ..number_texts import DECIMAL_DIGITS_MAX, count_digits
 from ..postgres.rewriting import US_PER_PART
-from ..syntax_tree import Json, get_node, get_nodes, get_text
+from ..quoting import quote_name
+from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from .expression_types import INTEGER
 from .rules import DUCKDB, Call, Rule
 
 _EXACT: Final = f"({INTEGER}|HUGEINT|DECIMAL)"
 _NUMERIC: Final = f"({_EXACT}|NUMERIC|DIGITS)"
+_INEXACT: Final = f"(NUMERIC|DIGITS) {_NUMERIC}|{_NUMERIC} (NUMERIC|DIGITS)"
 _WHOLE: Final = rf"({INTEGER}|UNKNOWN|NULL|\?)"
 _COMPARISONS: Final = (
     "COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_LESSTHAN COMPARE_GREATERTHAN COMPARE_LESSTHANOREQUALTO"
     " COMPARE_GREATERTHANOREQUALTO COMPARE_BETWEEN"
 )
-_DIGITS: Final = "printf('%.15g', {}::DOUBLE)"
+_CHECKED: Final = """CASE WHEN abs($1) > 2 ^ 53 OR abs($1) BETWEEN 1e-300 AND {} THEN error('The numeric ' || $1
+    || ' was computed as a double, and lacks digits. Cast it to double precision to accept that.') ELSE {} END"""
 # DuckDB's direct casts between doubles and decimals do not round correctly.
 _DECIMAL: Final = "$1::VARCHAR::DECIMAL(38, 18)"
 _UNSCALED: Final = "DECIMAL(38,10)"
@@ -81,12 +85,26 @@ def _compute_exactly(call: Call) -> Json:
     return call.fill("$1::VARCHAR::DOUBLE", _convert(call, _DECIMAL))
 
 
-def _round_date_parts(call: Call) -> str | None:
-    """Remove the error of a double from a difference of epochs, which have six digits after the point."""
+def _correct_digits(call: Call) -> str | None:
+    """Remove the binary error from arithmetic on a numeric that is a double, so that `29 / 100.0 * 100` is 29."""
     names = {name for _, name in call.rewriter.types.trace(call.operands, "NUMERIC", "extract")}
-    return (
-        "round($0, 6)" if "extract" in names and names <= {"extract", "COLUMN_REF", "", "min", "max", "lag"} else None
-    )
+    if "extract" not in names:
+        result = "$1::DOUBLE // $2" if call.name == "/" else "$0"
+        size = "greatest(abs($1), abs($2))" if call.name in {"+", "-"} else f"abs({result})"
+        return f"round({result}, least(greatest(14 - floor(log10({size})), 0), 300)::INTEGER)"
+    # An epoch has 16 digits, of which six follow the point. Time groups must keep their form to be pushed down.
+    factor = get_text(get_node(call.operands[1], "literal"), "text")
+    if not names <= {"extract", "COLUMN_REF", "VALUE_CONSTANT", "", "min", "max", "lag", "lead"}:
+        return None
+    if call.name == "*" and re.fullmatch(r"1(000){1,3}|1e[369]", factor):
+        return f"round($1 * 1e6) / {1e6 / float(factor)}" if float(factor) < 1e9 else "($1 * 1e6)::HUGEINT * 1000"
+    return "round($0, 6)" if call.name == "-" and "DECIMAL" not in call.types else None
+
+
+def _widen_first(call: Call) -> Json:
+    """Give the first argument the common type with the last, because DuckDB returns the type of the first."""
+    kind = call.rewriter.types.find(call.fill(f"coalesce($1, ${len(call.operands)})"))
+    return _convert(call, f"$1::{kind}", call.operands[:1])
 
 
 def _keep_fraction(call: Call) -> str | None:
@@ -96,7 +114,7 @@ def _keep_fraction(call: Call) -> str | None:
 
 def _round_to_scale(call: Call) -> str | Json | None:
     if (scale := get_integer(call.operands[1])) is None or scale > 18:
-        return None
+        return "$0::HUGEINT" if re.fullmatch(INTEGER, call.types[0]) else None
     kind = f"DECIMAL({min(24 + scale, DECIMAL_DIGITS_MAX - 1)}, {scale})"
     if re.fullmatch(_EXACT, call.types[0]):
         return f"$0::{kind}"
@@ -105,7 +123,7 @@ def _round_to_scale(call: Call) -> str | Json | None:
 
 def _cast_to_numeric(call: Call) -> str | Json | None:
     [kind], sizes = call.types, get_nodes(get_node(call.node, "type_expr"), "children")
-    text = {"DOUBLE": _DIGITS.format("$1"), "FLOAT": "printf('%.6g', $1)"}.get(kind)
+    text = {"DOUBLE": "printf('%.15g', $1)", "FLOAT": "printf('%.6g', $1)"}.get(kind)
     if any("query_location" in one for one in sizes):  # The client has chosen the scale.
         is_double = text or kind in {"NUMERIC", "DIGITS"}
         return _convert(call, text or "$1::VARCHAR") if is_double else None
@@ -130,14 +148,16 @@ def _cast_to_numeric(call: Call) -> str | Json | None:
 
 def _format_numeric(call: Call) -> str:
     types, [operand] = call.rewriter.types, call.operands
+    for one, name in types.trace([operand], "NUMERIC|DECIMAL", "round|trunc|floor|ceil|ceiling|sign|extract|::.*"):
+        choices = types.calls[id(one)][2] if name in {"CASE_EXPR", "OPERATOR_COALESCE", "greatest", "least"} else ()
+        scales = {_get_scale(call, each) for each in choices if types.find(each) != "NULL"}
+        if len(scales) > 1 or re.fullmatch(r"/|\^|avg|stddev.*|var.*|sqrt|exp|ln|log.*|pow.*", name):
+            raise InvalidQueryError(
+                "The text of a numeric quotient, average, power or choice would have other digits than in PostgreSQL."
+                " Choose them with round(x, 2), or cast it to double precision first."
+            )
     if call.types == ["DECIMAL"] and types.find(operand) != _UNSCALED:
         return r"regexp_replace($1::VARCHAR, '^(-?)\.', '\10.')"
-    inputs = types.trace([operand], "NUMERIC", "round|trunc|floor|ceil|ceiling|sign|extract")
-    if any(re.fullmatch(r"/|\^|avg|stddev.*|var.*|sqrt|exp|ln|log.*|pow.*", name) for _, name in inputs):
-        raise InvalidQueryError(
-            "The text of a numeric quotient, average or power would have other digits than in PostgreSQL. Choose them"
-            " with round(x, 2), or cast it to double precision first."
-        )
     _, name, parts, _ = types.calls.get(id(operand), (operand, "", (), ()))
     if (
         name == "extract"
@@ -145,7 +165,8 @@ def _format_numeric(call: Call) -> str:
         and types.find(parts[1]) != "DATE"
     ):
         return "printf('%.6f', $1)"
-    return rf"regexp_replace(({'$1' if call.types == ['DECIMAL'] else _DECIMAL})::VARCHAR, '\.?0*$', '')"
+    decimal = "$1" if call.types == ["DECIMAL"] else _CHECKED.format(1e-15, _DECIMAL)
+    return rf"regexp_replace(({decimal})::VARCHAR, '\.?0*$', '')"
 
 
 def _join_texts(call: Call) -> Json | None:
@@ -166,20 +187,30 @@ def _interpolate_doubles(call: Call) -> Json | None:
     return _convert(call, "$1::DOUBLE", keys) if is_rounded else None
 
 
+def _narrow_series(call: Call) -> str | None:
+    sources = (one for query in call.draft.binding.queries for one in query.sources)
+    if (source := next((one for one in sources if one.node.get("function") is call.node), None)) is None:
+        return "$0::INTEGER[]"
+    name = quote_name([*get_strings(source.node, "column_name_alias"), call.name][0])
+    nest_source(source)["select_list"] = [call.fill(f"* REPLACE ({name}::INTEGER AS {name})")]
+    return "$0"
+
+
 RULES: Final = (
     Rule("/", f"{INTEGER} {INTEGER}", _warn_of_fraction, DUCKDB),
     Rule("+ - * /", "SMALLINT INTEGER|INTEGER SMALLINT", lambda call: f"again($1::INTEGER {call.name} $2::INTEGER)"),
     Rule("/", f"{_WHOLE} {_WHOLE}", _divide_integers),
+    Rule("+ - *", _INEXACT, _correct_digits),
+    Rule("/", f"DIGITS {_NUMERIC}|{_NUMERIC} DIGITS|NUMERIC DECIMAL", _correct_digits),
+    Rule("% mod", _INEXACT, _compute_exactly),
+    Rule("nullif lag lead", f"{_EXACT}( INTEGER)? (DECIMAL|DOUBLE|NUMERIC|DIGITS|HUGEINT)", _widen_first),
     Rule("/", "FLOAT FLOAT", "$1 // $2"),
     Rule("/", rf"({_NUMERIC}|DOUBLE|FLOAT|UNKNOWN|NULL) \S+", _divide),
     Rule(f"+ - * {_COMPARISONS}", f"FLOAT( {_EXACT})+|{_EXACT} FLOAT", lambda call: _convert(call, "$1::DOUBLE")),
-    Rule("+ - % mod", f"DIGITS ({_EXACT}|DIGITS)|{_EXACT} DIGITS", _compute_exactly),
     Rule("sum", "DIGITS", _compute_exactly),
-    Rule("*", f"DIGITS ({_EXACT}|DIGITS)|{_EXACT} DIGITS", f"{_DIGITS.format('$0')}::DOUBLE"),
-    Rule("-", f"NUMERIC (NUMERIC|{INTEGER})", _round_date_parts),
-    Rule("% mod", f"NUMERIC {_NUMERIC}|{_NUMERIC} NUMERIC", _compute_exactly),
     Rule("date_part", 2, _keep_fraction),
     Rule("div", f"{INTEGER} {INTEGER}", "$1::HUGEINT // $2"),
+    Rule("factorial", 1, "factorial($1::INTEGER)"),
     Rule("div", 2, "trunc(again($1 / $2))"),
     Rule("round", "DOUBLE|FLOAT", "round_even($1::DOUBLE, 0)"),
     Rule("round trunc", f"{_NUMERIC} {INTEGER}", _round_to_scale),
@@ -197,10 +228,13 @@ RULES: Final = (
     ),
     Rule("to_hex", "INTEGER", "lower(to_hex($1::BIGINT & 4294967295))"),
     Rule("to_hex", "BIGINT", "lower(to_hex($1::BIGINT))"),
+    Rule("generate_series", "INTEGER( INTEGER)+", _narrow_series),
     Rule("sum", "FLOAT", "$0::FLOAT"),
     Rule("corr regr_slope regr_intercept", 2, "nullif($0, 'NaN'::DOUBLE)"),
     Rule("quantile_cont", 1, _interpolate_doubles),
-    Rule("::SMALLINT ::INTEGER ::BIGINT", "NUMERIC|DIGITS", lambda call: _convert(call, "round($1)")),
+    Rule(
+        "::SMALLINT ::INTEGER ::BIGINT", "NUMERIC|DIGITS", lambda call: _convert(call, _CHECKED.format(0, "round($1)"))
+    ),
     Rule("::DECIMAL", 1, _cast_to_numeric),
     Rule("::BIT", INTEGER, "error('A number cannot be cast to bit. Use bin(x) for its binary digits.')"),
     Rule("::VARCHAR", "DOUBLE", _FLOAT_TEXT.format("1e15")),

@@ -6,44 +6,51 @@ from store.errors import InvalidQueryError
 
 from ..bindings import Source
 from ..constant_times import get_arguments
+from ..draft import Draft
 from ..expressions import get_function, make_reference
-from ..syntax_tree import Json, fold_name, get_bare_name, get_node
+from ..hidden_columns import find_parent, nest_source
+from ..syntax_tree import Json, fold_name, get_bare_name, get_node, get_nodes
 from .rules import Call, Rule
 
-NO_TEXT: Final = "A row cannot be returned or converted to text. Select its columns, or use to_json()."
 _ORDERS: Final = {
     "COMPARE_LESSTHAN": "<", "COMPARE_LESSTHANOREQUALTO": "<=", "COMPARE_GREATERTHAN": ">",
     "COMPARE_GREATERTHANOREQUALTO": ">=",
 }  # fmt: skip
 
 
-def _find_source(call: Call, node: Json) -> Source | None:
-    name = get_bare_name(get_node(node, "else_expr") or node)  # `_omit_missing_row` leaves the name there.
-    rows = call.draft.binding.whole_rows
-    return next((source for one, source in rows if one is node and name == fold_name(source.alias)), None)
+def _find_source(draft: Draft, node: Json) -> Source | None:
+    sources = (source for one, source in draft.binding.whole_rows if one is node)
+    is_rewritten = node.get("class") == "CASE"
+    return next((one for one in sources if is_rewritten or get_bare_name(node) == fold_name(one.alias)), None)
 
 
-def _list_members(call: Call, node: Json) -> list[Json]:
-    if (source := _find_source(call, node)) is not None:
+def _list_members(draft: Draft, node: Json) -> list[Json]:
+    if (source := _find_source(draft, node)) is not None:
         return [make_reference(one.name, source.alias) for one in source.columns.values()]
     return get_arguments(node) if get_function(node) == "row" else []
 
 
 def _omit_missing_row(call: Call) -> Json | None:
-    """Make a row null if an outer join has not found it. Only a topic has a column that tells this for certain."""
-    source = _find_source(call, call.node)
+    """Make a row null if an outer join has not found it."""
+    source = _find_source(call.draft, call.node)
     if source is None or not any(
         source in {"LEFT": right, "RIGHT": left, "FULL": [*left, *right]}.get(str(join.get("join_type")), ())
         for join, left, right, _, _ in source.reader.joins
     ):
         return None
-    if "_offset" not in source.columns:
-        raise InvalidQueryError(f"The outer join's row {source.alias!r} cannot be a value. Use one of its columns.")
-    return call.fill("CASE WHEN $1 IS NULL THEN NULL ELSE $0 END", make_reference("_offset", source.alias))
+    if "_offset" in source.columns and source.relation.table:
+        return call.fill("CASE WHEN $1 IS NULL THEN NULL ELSE $0 END", make_reference("_offset", source.alias))
+    if not source.is_exact or any(source in one.items for one in call.draft.binding.stars):
+        raise InvalidQueryError(f"The outer join's row {source.alias!r} cannot be a value here. Use its columns.")
+    if "select_list" not in find_parent(source)[0]:
+        nest_source(source, call.fill("true") | {"alias": "~found"})
+    members = ", ".join(f"${at + 2}" for at in range(len(source.columns)))
+    template = f"CASE WHEN $1 THEN struct_pack({members}) END"
+    return call.fill(template, make_reference("~found", source.alias), *_list_members(call.draft, call.node))
 
 
 def _test_members(call: Call) -> Json | None:
-    members, test = _list_members(call, call.operands[0]), call.name.removeprefix("OPERATOR").replace("_", " ")
+    members, test = _list_members(call.draft, call.operands[0]), call.name.removeprefix("OPERATOR").replace("_", " ")
     return call.fill(" AND ".join(f"${at + 1}{test}" for at in range(len(members))), *members) if members else None
 
 
@@ -51,6 +58,8 @@ def _compare(call: Call) -> Json | None:
     rows = [get_arguments(one) if get_function(one) == "row" else [] for one in call.operands]
     if not (size := len(rows[0])) or any(len(one) != size for one in rows):
         return None
+    if call.name == "COMPARE_BETWEEN":
+        return call.fill("again($1 >= $2) AND again($1 <= $3)")
     if order := _ORDERS.get(call.name):
         steps = (
             f"WHEN (${at} = ${size + at}) IS NOT TRUE THEN ${at} {order} ${size + at}" for at in range(1, size + 1)
@@ -64,14 +73,31 @@ def _compare(call: Call) -> Json | None:
     return call.fill(template, *(one for row in rows for one in row))
 
 
-def _reject_text(call: Call) -> None:
-    if _list_members(call, call.operands[0]):
-        raise InvalidQueryError(NO_TEXT)
+def _keep_null_array(call: Call) -> Json | None:
+    """Make `x = ANY(array)` null for a null array. The parser turns it into a subquery, which then has no rows."""
+    item, *_ = get_nodes(get_node(get_node(call.node, "subquery"), "node"), "select_list") or [call.node]
+    if get_function(item) != "unnest" or "query_location" in item:
+        return None
+    value = array = get_arguments(item)[0]
+    while value["class"] == "CAST":
+        value = get_node(value, "child")
+    is_given = "identifier" in value and call.draft.inputs.parameters.get(str(value["identifier"]), ()) is not None
+    if is_given or value["type"] == "ARRAY_CONSTRUCTOR" or get_function(value) == "list_value":
+        return None
+    return call.fill("CASE WHEN $1 IS NOT NULL THEN $0 END", array)
+
+
+def reject_row(draft: Draft, node: Json) -> None:
+    if _list_members(draft, node):
+        raise InvalidQueryError("A row cannot be returned or converted to text. Select its columns, or use to_json().")
 
 
 RULES: Final = (
     Rule("COLUMN_REF", None, _omit_missing_row),
     Rule("OPERATOR_IS_NULL OPERATOR_IS_NOT_NULL", 1, _test_members),
-    Rule(f"COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_IN COMPARE_NOT_IN {' '.join(_ORDERS)}", None, _compare),
-    Rule("::VARCHAR", 1, _reject_text),
+    Rule(
+        f"COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_IN COMPARE_NOT_IN COMPARE_BETWEEN {' '.join(_ORDERS)}", None, _compare
+    ),
+    Rule("SUBQUERY", 1, _keep_null_array),
+    Rule("::VARCHAR", 1, lambda call: reject_row(call.draft, call.operands[0])),
 )

@@ -12,7 +12,7 @@ from store.errors import InvalidQueryError
 
 from ..constant_times import get_arguments
 from ..draft import Draft
-from ..expressions import PER_ROW_FUNCTIONS, get_function, is_aggregate, list_alike, replace_node
+from ..expressions import PER_ROW_FUNCTIONS, get_function, is_aggregate, list_alike, make_cast, replace_node, wrap
 from ..postgres.result_names import is_extract
 from ..syntax_tree import Json, fold_name, get_node, get_nodes, get_root, get_text, walk
 from .expression_types import ExpressionTypes
@@ -120,7 +120,10 @@ class Rewriter:
                     self._draft.binding.results[id(node)] = column
                 replace_node(node, {**result})
                 self._is_changed = True
-                return
+                break
+        if self._is_postgresql and (kind := self.types.find_cast(node)):
+            wrap(node, lambda one: make_cast(one, kind))
+            self._is_changed = True
 
     def _visit(self, value: object, queries: Sequence[Json]) -> None:
         if isinstance(value, list):

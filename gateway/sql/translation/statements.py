@@ -3,27 +3,25 @@
 from functools import partial
 from typing import Final
 
-from store.errors import InvalidQueryError
-
+from ..bindings import Column
 from ..draft import Draft
-from ..expressions import get_function, get_string, make_cast, wrap
-from ..postgres.result_names import name_results
+from ..expressions import get_string, make_cast, wrap
+from ..postgres.result_names import TYPE_NAMES, name_results
 from ..postgres.types import TYPES
+from ..result_schema import Label
 from . import format_rules, function_rules, numbers, pattern_rules, row_values, zone_rules
 from .parameters import add_inference
+from .expression_types import ExpressionTypes
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
 
-_LABELS: Final = {
-    "INTEGER": "int4", "BIGINT": "int8", "DOUBLE": "float8", "NUMERIC": "numeric", "DIGITS": "numeric", "JSON": "json",
-    "UUID": "uuid", "INTEGER[]": "_int4",
-}  # fmt: skip
-"""PostgreSQL's names of the types that a result's Arrow type may not tell."""
-_OTHERS: Final = {"VARCHAR": "text", "DECIMAL": "numeric", "HUGEINT": "numeric", "FLOAT": "float4", "BLOB": "bytea"}
+_LABELS: Final = {"NUMERIC": "numeric", "DIGITS": "numeric", "JSON": "json", "UUID": "uuid"}
+"""PostgreSQL's names of the types that a result's Arrow type does not tell."""
+_OTHERS: Final = {"VARCHAR": "text", "HUGEINT": "numeric", "BLOB": "bytea", "NULL": "unknown"}
 
 
 def _name_type(call: Call) -> str:
     kind, bracket, _ = call.types[0].partition("[")
-    name = (_LABELS | _OTHERS | {"NULL": "unknown"}).get(kind, kind.lower())
+    name = (_LABELS | _OTHERS).get(kind) or TYPE_NAMES.get(kind.lower(), kind.lower())
     return f"'{next((one.sql_name for one in TYPES if one.name == name), name)}{'[]' * len(bracket)}'"
 
 
@@ -49,28 +47,31 @@ def translate_expressions(draft: Draft) -> bool:
     if draft.dialect is None:
         return False
     rules = _RULES if draft.parameter_hints is None else add_inference(_RULES)
-    rewriter, binding = Rewriter(draft, rules), draft.binding
-    types, is_changed = rewriter.types, rewriter.rewrite()
+    rewriter = Rewriter(draft, rules)
+    is_changed = rewriter.rewrite()
     if draft.is_postgresql:
         function_rules.reject_json_order(rewriter.types)
-        # In a set operation, a text literal takes the type of the other operands.
-        for column in (one for query in binding.queries if query.operands for one in query.columns):
-            for literal in (one.expression or {} for one in column.inputs):
-                if get_string(literal) is not None and (kind := types.find_name(column)) not in {"VARCHAR", "?"}:
-                    wrap(
-                        literal,
-                        partial(make_cast, type_name="DOUBLE" if kind in {"NUMERIC", "DIGITS", "DECIMAL"} else kind),
-                    )
-                    is_changed = True
-        root, rows = (
-            binding.queries[0],
-            {id(one) for one, _ in binding.whole_rows if one.get("class") in {"COLUMN_REF", "CASE"}},
-        )
-        for column in root.columns[: root.sure_count]:
-            if id(item := column.expression or {}) in rows or get_function(item) == "row":
-                raise InvalidQueryError(row_values.NO_TEXT)
-            is_listed = draft.listings and "column_names" in item
-            draft.labels.append((column.name, "" if is_listed else _LABELS.get(types.find(column), "")))
+        is_changed |= _cast_united_literals(rewriter.types)
+        draft.labels = [_label(one, rewriter.types) for one in draft.binding.queries[0].columns]
     if is_changed:
         copy_repeats(draft.tree)
     return is_changed
+
+
+def _cast_united_literals(types: ExpressionTypes) -> bool:
+    """Give each text literal in a set operation the type of the other operands."""
+    columns = [one for query in types.draft.binding.queries if query.operands for one in query.columns]
+    items = [(one.expression, column) for column in columns for one in column.inputs if one.expression]
+    literals = [(one, types.find_name(column)) for one, column in items if get_string(one) is not None]
+    for one, kind in literals:
+        if kind.isalpha() and kind not in {"VARCHAR", "UNKNOWN"}:
+            wrap(one, partial(make_cast, type_name="DOUBLE" if kind in {"NUMERIC", "DIGITS", "DECIMAL"} else kind))
+    return bool(literals)
+
+
+def _label(column: Column, types: ExpressionTypes) -> Label:
+    row_values.reject_row(types.draft, item := column.expression or {})
+    original = column.list_origins()[0].name
+    is_numbered = column.star and original and column.name.rpartition("_")[0] == original
+    is_listed = types.draft.listings and "column_names" in item
+    return original if is_numbered else column.name, "" if is_listed else _LABELS.get(types.find(column), "")
