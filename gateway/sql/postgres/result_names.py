@@ -4,7 +4,7 @@ from typing import Final, cast
 
 from store.errors import InvalidQueryError
 
-from ..constant_times import UNITS_MONTHS, UNITS_US, get_arguments
+from ..constant_times import UNITS_MONTHS, UNITS_US, get_arguments, get_cast_type
 from ..expressions import has_star, list_sort_keys, make_reference, wrap
 from ..lexer import iter_tokens
 from ..syntax_tree import Json, fold_name, get_bare_name, get_node, get_nodes, get_path, get_strings, get_text, walk
@@ -109,6 +109,8 @@ def _derive_name(item: Json) -> str:
 
 
 def _find_inner_name(item: Json) -> str:
+    if get_cast_type(item) == "DATE" and "query_location" not in get_node(item, "type_expr"):
+        return "date"  # The parser makes a cast of `date(x)`.
     if item["class"] in {"CAST", "COLLATE", "CASE"} or item["type"] in {"ARRAY_EXTRACT", "ARRAY_SLICE"}:
         return _find_inner_name(
             get_node(item, "child") or get_node(item, "else_expr") or get_nodes(item, "children")[0]
