@@ -189,7 +189,7 @@ def _rewrite_namesake(node: Json, *, is_postgresql: bool) -> bool:
     name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
     if name == "regexp_full_match" and is_infix(node):
         raise InvalidQueryError("SIMILAR TO is not supported. Use LIKE, or ~ with a regular expression.")
-    if name == "regexp_matches" and is_postgresql and "query_location" in node and not _is_infix(node):
+    if name == "regexp_matches" and is_postgresql and "query_location" in node and not is_infix(node):
         replace_node(node, _call("unlist", [_call("postgres_matches", arguments)]))  # `unnest` would flatten it.
         return True
     if name == "json_object" and is_postgresql and any((get_string(one) or "")[:1] == "{" for one in arguments[:1]):

@@ -6,7 +6,7 @@ from typing import Final
 from store.errors import InvalidQueryError
 
 from ..bindings import Column
-from ..expressions import get_call_orders, get_integer, get_string, replace_expressions
+from ..expressions import get_call_orders, get_integer, get_string, is_constant, replace_expressions
 from ..hidden_columns import nest_source
 from ..number_texts import DECIMAL_DIGITS_MAX, count_digits
 from ..postgres.rewriting import US_PER_PART
@@ -113,6 +113,8 @@ def _keep_fraction(call: Call) -> str | None:
 
 
 def _round_to_scale(call: Call) -> str | Json | None:
+    if call.types[0] == "DECIMAL" and not is_constant(call.operands[1]):
+        return f"{call.name}($1::DOUBLE, $2)"
     if (scale := get_integer(call.operands[1])) is None or scale > 18:
         return "$0::HUGEINT" if re.fullmatch(INTEGER, call.types[0]) else None
     kind = f"DECIMAL({min(24 + scale, DECIMAL_DIGITS_MAX - 1)}, {scale})"

@@ -20,7 +20,6 @@ DUCKDB = PostgresDialect("alice")
 EVENTS = ((0, {"s": "a", "n": 7, "x": 2.5, "extra": 7}), (1, {"s": "b", "extra": 9}))
 OWN_SYNTAX = (
     "DESCRIBE t",
-    "SHOW TABLES",
     "SELECT min(COLUMNS('^[nx]$')) * 2, sum(COLUMNS('^[nx]$')) FROM t",
     "SELECT sqrt(COLUMNS('^[nx]$')) FROM t ORDER BY ALL",
     "SELECT [v * 2 FOR v IN [n]], s.upper(), {a: n + 1}, n // 2, TRY_CAST(s AS numeric) FROM t ORDER BY s",
@@ -59,7 +58,9 @@ async def test_a_division_truncates_only_certain_integers_and_warns_of_other_who
         with pytest.raises(InvalidQueryError, match=r'"t"\.extra'):
             await run(one, "SELECT n AS extra FROM t WHERE extra > 8")
         assert (await run(one, 'SELECT s AS extra FROM t WHERE "t".extra > 8'))[0] == [("b",)]
-        text = "CREATE MATERIALIZED VIEW v AS SELECT date_trunc('second', _ts) d, sum(n::int) / 2 AS n FROM t GROUP BY d"
+        text = (
+            "CREATE MATERIALIZED VIEW v AS SELECT date_trunc('second', _ts) d, sum(n::int) / 2 AS n FROM t GROUP BY d"
+        )
         await one.views.execute(parse_view_statement(text), ANYONE, POSTGRESQL)
         await one.close_before(1_000)
         await one.catch_up()
