@@ -27,7 +27,6 @@ OWN_SYNTAX = (
     "FROM (SELECT s, n::int AS n, x FROM t) PIVOT (sum(n), avg(x) FOR s IN ('a', 'b'))",
     "SELECT (_value->>'extra')::int * 2, (_value->>'x')::float8 / 2, count(*) FROM t GROUP BY ALL ORDER BY ALL",
     "SELECT x::int, extra::text FROM t WHERE extra > 1 QUALIFY rank() OVER (ORDER BY extra DESC) = 1",
-    "SELECT extra FROM (SELECT extra::int FROM t) ORDER BY 1",
     "SELECT a.n FROM t a ASOF JOIN t b ON a._ts >= b._ts ORDER BY #1",
 )
 
@@ -55,6 +54,7 @@ async def test_a_division_truncates_only_certain_integers_and_warns_of_other_who
             assert [each.affects_result for each in meta.warnings if "division" in each.message] == affects_result, item
         for divisor, value in ((2, 3), (2.0, 3.5), (Decimal("2.0"), 3.5), (None, None)):
             assert (await run(one, "SELECT max(n) / $1 FROM t", divisor))[0] == [(value,)]
+        assert (await run(one, "SELECT max(extra) FROM (SELECT extra::int FROM t)"))[0] == [(9,)]
         with pytest.raises(InvalidQueryError, match=r'"t"\.extra'):
             await run(one, "SELECT n AS extra FROM t WHERE extra > 8")
         assert (await run(one, 'SELECT s AS extra FROM t WHERE "t".extra > 8'))[0] == [("b",)]
