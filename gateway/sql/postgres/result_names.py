@@ -118,7 +118,7 @@ def _find_inner_name(item: Json) -> str:
     if item.get("subquery_type") == "SCALAR":
         first = next(
             get_nodes(one, "select_list")[0]
-            for one in walk(get_node(get_node(item, "subquery"), "node") | {"cte_map": {}})
+            for one in walk(get_node(get_node(item, "subquery"), "node") | {"cte_map": None})
             if "select_list" in one
         )
         return get_text(first, "alias") or _derive_name(first) or _find_inner_name(first)

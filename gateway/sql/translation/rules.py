@@ -6,13 +6,23 @@ The result is plain SQL of DuckDB, so a materialized view that stores it keeps i
 import json
 import re
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
 
 from store.errors import InvalidQueryError
 
 from ..constant_times import get_arguments
 from ..draft import Draft
-from ..expressions import PER_ROW_FUNCTIONS, get_function, is_aggregate, list_alike, make_cast, replace_node, wrap
+from ..expressions import (
+    PER_ROW_FUNCTIONS,
+    get_function,
+    is_aggregate,
+    list_alike,
+    make_cast,
+    replace_expressions,
+    replace_node,
+    wrap,
+)
 from ..postgres.result_names import is_extract
 from ..syntax_tree import Json, fold_name, get_node, get_nodes, get_root, get_text, walk
 from .expression_types import ExpressionTypes
@@ -31,7 +41,8 @@ _TYPE_ALIASES: Final = {
 }  # fmt: skip
 
 
-class Rule(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Rule:
     """A rewrite of functions, operators, types of nodes and casts such as `::VARCHAR`, with spaces between `names`.
 
     `types` is a pattern for the operands' types with spaces between them, or the number of operands, or None for any.
@@ -61,10 +72,16 @@ class Call(NamedTuple):
         """Parse SQL in which `$0` is the call, `$1` its first operand, and `again(x)` applies the rules to `x`."""
         values = [{name: one for name, one in self.node.items() if name != "alias"}, *(operands or self.operands)]
         used = [*map(int, re.findall(r"\$(\d+)", template))]
+        # The call repeats its own operands. It is rebuilt from their shared values.
+        is_rebuilt = not operands and 0 in used and (any(used) or len(used) > 1)
+        used = [*filter(None, used), *[*range(1, len(values))] * used.count(0)] if is_rebuilt else used
         is_scalar = not (is_aggregate(self.node) or self.node["class"] == "WINDOW" or "again(" in template)
         if is_scalar and any(used.count(at) > 1 and _is_costly(one) for at, one in enumerate(values)):
             shared = [at for at, one in enumerate(values) if at in used and "literal" not in one]
             body = re.sub(rf"\$({'|'.join(map(str, shared))})\b", r"""("~once"['v\1'])""", template)
+            if is_rebuilt:
+                names = {id(values[at]): self.fill(f"""("~once"['v{at}'])""") for at in shared}
+                values[0] = replace_expressions(values[0], lambda one: names.get(id(one)))
             members = ", ".join(f"v{at}: ${at}" for at in shared)
             template = f'list_transform([{{{members}}}], lambda "~once": {body})[1]'
 
@@ -110,7 +127,8 @@ class Rewriter:
     def apply(self, node: Json, queries: Sequence[Json]) -> None:
         call = Call(node, _get_name(node), _list_operands(node), self._draft, self)
         self.types.calls[id(node)] = (node, "extract" if is_extract(node) else call.name, call.operands, queries)
-        for _, types, action, _ in self._rules.get((self._is_postgresql, call.name), ()):
+        for rule in self._rules.get((self._is_postgresql, call.name), ()):
+            types, action = rule.types, rule.action
             is_typed = isinstance(types, str)
             if not (re.fullmatch(types, " ".join(call.types)) if is_typed else types in {None, len(call.operands)}):
                 continue

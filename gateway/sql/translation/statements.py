@@ -10,8 +10,8 @@ from ..postgres.result_names import TYPE_NAMES, name_results
 from ..postgres.types import TYPES
 from ..result_schema import Label
 from . import format_rules, function_rules, numbers, pattern_rules, row_values, zone_rules
-from .parameters import add_inference
 from .expression_types import ExpressionTypes
+from .parameters import add_inference
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
 
 _LABELS: Final = {"NUMERIC": "numeric", "DIGITS": "numeric", "JSON": "json", "UUID": "uuid"}
