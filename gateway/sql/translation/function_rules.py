@@ -6,8 +6,8 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from ..constant_times import fold_interval_us, fold_months
-from ..expressions import NULL, get_integer, get_string, list_sort_keys
+from ..constant_times import UNITS_US, fold_days, fold_interval_us, fold_months
+from ..expressions import NULL, get_integer, get_string, is_constant, list_sort_keys
 from ..lexer import tokenize
 from ..postgres.rewriting import rewrite_bytes
 from ..quoting import quote_literal
@@ -101,6 +101,15 @@ def _truncate_in_zone(_: Call, unit: str) -> str:
     if re.match(r"(?i)h|s|us|ms|m$|mi(n|cro|lli)", unit):  # These keep the UTC offset, also in an hour that repeats.
         return f"$2::TIMESTAMPTZ - ({local} - date_trunc($1, {local}))"
     return f"again(timezone($3, again(date_trunc($1, {local}))))"
+
+
+def _separate_units(call: Call) -> str | None:
+    """Give each unit its own form, because DuckDB would merge the sums with a month, 30 days and 720 hours."""
+    if is_constant(call.operands[0]) or fold_days(interval := call.operands[1]):
+        return None
+    if (fold_interval_us(interval) or 1) % UNITS_US["to_days"] == 0:
+        return f"$1 {call.name} ($2 - INTERVAL 1 SECOND) {call.name} INTERVAL 1 SECOND"
+    return f"{call.name.strip('+')}$2 + $1" if fold_months(interval) else None
 
 
 def _add_interval(call: Call) -> str | None:
@@ -244,6 +253,7 @@ _TIME_RULES: Final[tuple[Rule, ...]] = (
         '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"""),
     Rule("-", "(DATE|TIMESTAMP|TIMESTAMPTZ) UNKNOWN",
         lambda call: f"again($1 - again($2::{call.types[0]}))" if "literal" in call.operands[1] else None),
+    Rule("+ -", r"(DATE|TIMESTAMP\w*) INTERVAL", _separate_units),
     Rule("+ -", "TIMESTAMPTZ INTERVAL", _add_interval),
     Rule("+", "TIMESTAMPTZ UNKNOWN|INTERVAL TIMESTAMPTZ", _add_interval),
     Rule("-", "TIME TIME", "to_microseconds(date_diff('microsecond', $2, $1))", BOTH),

@@ -52,3 +52,6 @@ SELECT 'é' ~ ('\w' || tag) FROM t -- rejected
 SELECT 'é' ~ '\yé' -- rejected
 SELECT regexp_replace('ab', 'b*', 'x', 'g') -- rejected
 SELECT substring('a12' FROM '.*?\d+') -- rejected
+SET TIME ZONE 'America/New_York'
+SELECT _ts - interval '24 hours', _ts - interval '1 day', _ts + interval '1 month', _ts + interval '30 days', _ts::date - interval '1 month', _ts::date - interval '30 days' FROM t ORDER BY id
+SELECT _ts + interval '90 minutes' - (timestamptz '2026-10-25 02:30' - _ts), to_char(_ts, 'DD HH24 OF'), _ts::time, to_json(_ts), to_timestamp('2026 7', 'YYYY MM') FROM t ORDER BY id
