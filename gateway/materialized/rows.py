@@ -4,6 +4,7 @@
 # pyright: reportCallIssue=false, reportArgumentType=false, reportAttributeAccessIssue=false
 
 from collections.abc import Container, Iterator, Sequence
+from datetime import UTC
 from typing import Any, Final, NamedTuple
 
 import orjson
@@ -21,7 +22,7 @@ from store.model.schema import Schema
 
 from ..files.time_json import format_timestamps
 from ..json_columns import encode_objects
-from .step_sql import END_MS, FIRST_MS, ORDER_COLUMNS
+from .step_sql import END_MS, FIRST_MS, ORDER_COLUMNS, read_zone
 
 _ARROW_TYPES: Final = {
     AttributeType.LONG: pa.int64(),
@@ -56,6 +57,11 @@ def declare_attributes(query: StepQuery, result: pa.Schema, json_columns: Contai
             raise InvalidQueryError(
                 f"The column {name!r} has the type {found}, which a materialized view cannot store. Cast it to"
                 " BIGINT, DOUBLE, VARCHAR, BOOLEAN or TIMESTAMPTZ, or use to_json() or decode()."
+            )
+        elif kind is AttributeType.TIMESTAMP_US and not getattr(found, "tz", None) and read_zone(query) is not UTC:
+            raise InvalidQueryError(
+                f"The column {name!r} has local dates or times, which a materialized view would store as times in UTC."
+                " Cast it to TIMESTAMPTZ or VARCHAR."
             )
         elif name != "_ts":
             kind = AttributeType.JSON if name in json_columns else kind

@@ -79,7 +79,7 @@ def encode_rows(
     for number, (column, kind, code) in enumerate(zip(batch.columns, types, formats, strict=True)):
         try:
             columns.append(encode(column, kind, is_binary=bool(code), zone=zone))
-        except (ValueError, pa.ArrowNotImplementedError) as error:
+        except (ValueError, KeyError, pa.ArrowNotImplementedError) as error:
             raise PostgresError(
                 SqlState.DATA_EXCEPTION,
                 f"Column '{batch.schema.names[number]}' has the type {column.type} and cannot be sent as"

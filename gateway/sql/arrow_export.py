@@ -58,7 +58,7 @@ def export_result(
 def _format_conversion(column: str, kind: DuckDBPyType) -> str | None:
     """Return the expression that makes a column exportable, or None if it needs none."""
     if kind.id == _TIMETZ:
-        return f"timezone('UTC', {column})"
+        return f"timezone(current_setting('TimeZone'), {column})"
     target = _format_text_type(kind)
     return target and f"CAST({column} AS {target})"
 

@@ -1,4 +1,4 @@
-"""The passes that resolve the names of time zones, and correct DuckDB's arithmetic in a session outside UTC."""
+"""The passes that resolve the names of time zones, and correct DuckDB's calendar arithmetic."""
 
 import re
 from contextlib import suppress
@@ -7,7 +7,15 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from .constant_times import fold_interval_us, fold_timestamp_us, get_arguments, read_text
+from .constant_times import (
+    UNITS_US,
+    fold_days,
+    fold_interval_us,
+    fold_months,
+    fold_timestamp_us,
+    get_arguments,
+    read_text,
+)
 from .draft import Draft
 from .expressions import (
     get_function,
@@ -15,6 +23,7 @@ from .expressions import (
     is_constant,
     make_call,
     make_cast,
+    make_integer,
     make_string,
     replace_node,
     wrap,
@@ -79,6 +88,20 @@ def subtract_in_utc(draft: Draft) -> bool:
     for operand in (one for own in pairs for one in own):
         wrap(operand, lambda one: make_call("timezone", make_string("UTC"), make_cast(one, "TIMESTAMPTZ")))
     return bool(pairs)
+
+
+def separate_shifts(draft: Draft) -> bool:
+    """Give shifts by 1 month, 30 days and 720 hours different forms, because DuckDB would compute only one of them."""
+    by_length: dict[int, dict[tuple[bool, bool], list[Json]]] = {}
+    for call in draft.binding.expressions:
+        if get_function(call) in {"+", "-"} and len(own := get_arguments(call)) == 2 and not is_constant(own[0]):
+            months = fold_months(own[1])
+            if us := months * 30 * UNITS_US["to_days"] if months else fold_interval_us(own[1]):
+                by_length.setdefault(us, {}).setdefault((not months, not fold_days(own[1])), []).append(own[0])
+    times = [one for units in by_length.values() for count, own in enumerate(units.values()) for one in own * count]
+    for time in times:
+        wrap(time, lambda one: make_call("+", one, make_call("to_days", make_integer(0))) | {"is_operator": True})
+    return bool(times)
 
 
 def separate_hours(draft: Draft, *, has_columns: bool) -> bool:

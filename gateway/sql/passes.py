@@ -14,7 +14,7 @@ from .draft import Draft, Purpose
 from .header_members import read_header_members
 from .json_arguments import decode_json_arguments
 from .json_subscripts import check_subscripts
-from .local_times import resolve_zone_names, separate_hours, subtract_in_utc
+from .local_times import resolve_zone_names, separate_hours, separate_shifts, subtract_in_utc
 from .modifier_nesting import nest_misplaced_modifiers
 from .nanosecond_times import admit_far_times, convert_times
 from .numeric_text import keep_fractions, keep_joined_fractions, reject_rounded_text
@@ -50,6 +50,7 @@ PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
     (resolve_zone_names, Purpose.DEFINE | Purpose.RUN),
     (accept_spaced_offsets, ~Purpose.STEP),
     (subtract_in_utc, _RUNNING),
+    (separate_shifts, Purpose.DEFINE | Purpose.RUN),
     (read_header_members, _ALWAYS),
     (keep_fractions, ~Purpose.STEP),
     (keep_joined_fractions, Purpose.RUN),

@@ -25,6 +25,8 @@ _ALIKE: Final = f"{_COMPARISONS} greatest least nullif OPERATOR_COALESCE CASE_EX
 _TIME_CASTS: Final = "::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL"
 _MISREAD_TIME: Final = r"(?i)^\s*\d\d?[-/ ]\d+[-/ ]\d|\d\s*[ap]m\b|:[\d.]+\s+\S+\s+[a-z]|:\d\d\s+\d+[a-z]"
 """Text from which DuckDB reads a year that is a month, or whose end it ignores."""
+_MISREAD_ZONE: Final = r":[\d.]+\s*([a-fh-tv-z][a-z]t\s*$|(utc|gmt)[-+][0:]*[1-9])"
+_ZONE_ADVICE: Final = "Write a time as in '2026-01-05 22:00-08', or use to_timestamp() or AT TIME ZONE."
 _TIME_ADVICE: Final = (
     "Write a time as in '2026-01-05 22:00' and an interval as in '2 days 01:30', or use to_timestamp()."
 )
@@ -246,6 +248,7 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
 _TIME_RULES: Final[tuple[Rule, ...]] = (
     Rule("::TIMESTAMP ::TIMESTAMPTZ ::TIME", None, _round_time),
     Rule(f"{_TIME_CASTS} {_ALIKE} + - age time_bucket generate_series", None, _check_time_literals),
+    Rule("::TIMESTAMPTZ", "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}|{_MISREAD_ZONE}'", _ZONE_ADVICE)),
     Rule(_TIME_CASTS, "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE)),
     Rule("::TIME", "TIMESTAMPTZ", "$1::TIMESTAMP::TIME", BOTH),
     Rule("::VARCHAR", "INTERVAL",

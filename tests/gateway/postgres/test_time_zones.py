@@ -118,7 +118,7 @@ async def test_filters_select_the_same_events_in_the_store_and_in_duckdb(tmp_pat
         assert (await query(node, pattern.format("2023-10-29 12:00:00+01:00"), "Europe/Berlin"))[0] == rows
 
 
-async def test_a_materialized_view_keeps_its_zone(tmp_path, monkeypatch):
+async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypatch):
     async with view_node(tmp_path) as node:
 
         async def create(name, text, zone="Europe/Berlin"):
@@ -129,16 +129,20 @@ async def test_a_materialized_view_keeps_its_zone(tmp_path, monkeypatch):
         await node.close_before(0, "e")
         windows = "SELECT date_trunc('{}', _ts) AS began, count(*) AS n FROM e GROUP BY 1"
         await create("hours", windows.format("hour"))
-        await create("v", "SELECT _ts, hour(_ts) AS n, _ts AS copy FROM e", "GMT-05:30")
+        await create(
+            "v", "SELECT _ts, extract(hour FROM _ts)::int / 2 AS n, _ts::date::timestamptz AS d FROM e", "GMT-05:30"
+        )
         for name, expected in (
             ("hours", Counter(one.replace(minute=0) for one in TIMES).items()),
-            ("v", [(one, (one + 5.5 * HOUR).hour) for one in TIMES]),
+            ("v", [(one, (one + 5.5 * HOUR).hour // 2) for one in TIMES]),
         ):
             await node.catch_up(name)
             assert await node.query(f"SELECT _ts, n FROM {name} ORDER BY 1") == [*expected]
         for unit, zone in (("day", "Europe/Berlin"), ("hour", "Asia/Kolkata")):
             with pytest.raises(InvalidQueryError, match="time_bucket"):
                 await create("other", windows.format(unit), zone)
+        with pytest.raises(InvalidQueryError, match="TIMESTAMPTZ"):
+            await create("other", "SELECT _ts, _ts::date AS d FROM e")
         await create("quarters", windows.replace("date_trunc", "time_bucket").format("15 minutes"), "Asia/Kolkata")
         monkeypatch.setattr("gateway.materialized.definitions.ZONE_MIN_FORMAT", 99)
         with pytest.raises(InvalidQueryError, match="data format"):
