@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from sharding.access.interfaces import ANONYMOUS, Requester
-from sharding.api.materialized import QueryKind, ViewDefinition
+from sharding.api.materialized import ZONE_MIN_FORMAT, ZONE_PREFIX, QueryKind, ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.streams.runs.retention import HistoryBounds
@@ -17,14 +17,15 @@ from store.inspection.fix_commands import topics_command
 from store.model.events import TimeRange
 from store.model.schema import Schema
 
-from ..sql.postgres.dialect import PostgresDialect
+from ..sql.postgres.dialect import DIALECT, PostgresDialect
 from ..sql.service import AnalyzedStatement, SqlService
 from ..sql.table_names import TableResolver
 from .analyzer import PATTERN_TABLE, check_form, rewrite_query
 from .pattern_rules import check_pattern
 from .pins import pin_names
 from .rows import declare_attributes
-from .step_sql import ZONE, ZONE_MIN_FORMAT, format_range_query
+from .statements import DIALECT_COMMENT
+from .step_sql import format_range_query
 from .time_grids import compute_longest_ms, consists_of
 
 FORMER_SOURCES_MAX: Final = 256
@@ -35,6 +36,10 @@ async def build_definition(
     node: NodeApi, sql: SqlService, text: str, requester: Requester | None, dialect: PostgresDialect | None
 ) -> tuple[ViewDefinition, Schema]:
     """Return a definition without a delay, and its attributes. Raises: InvalidQueryError, ForbiddenError."""
+    if comment := DIALECT_COMMENT.match(text):
+        dialect = PostgresDialect("", {DIALECT: "postgresql", "TimeZone": comment[1]})
+    elif dialect is not None and dialect.is_postgresql:
+        text = f"/* {DIALECT}=postgresql TimeZone={dialect.list_settings()['TimeZone']} */ {text}"
     analyzed = await sql.analyze(text, requester, dialect)
     check_form(analyzed.statement, text)
     source = await _find_source(node, sql, analyzed, text, requester)
@@ -46,12 +51,12 @@ async def build_definition(
     change = partial(rewrite_query, source.name, clause)
     (query, names, json_columns), template = await sql.define(analyzed, change, requester)
     if dialect is not None and dialect.zone is not UTC:
-        if not node.shard_access.may_use(ZONE_MIN_FORMAT):
+        if not await node.topic_admin.supports_view_zones():
             raise InvalidQueryError(
                 f"A materialized view in the time zone {dialect.zone} needs data format {ZONE_MIN_FORMAT}. Finish the"
                 " upgrade of the cluster, or send SET TIME ZONE 'UTC'."
             )
-        template = ZONE.format(dialect.settings["TimeZone"]) + template
+        template = f"{ZONE_PREFIX}{dialect.settings['TimeZone']}\n{template}"
     query = replace(query, template=template)
     if pattern is not None:
         query = replace(

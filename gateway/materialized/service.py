@@ -1,5 +1,6 @@
 """Authorizes and executes CREATE and DROP MATERIALIZED VIEW, for the listeners and the embedded database."""
 
+import dataclasses
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
@@ -21,7 +22,7 @@ from ..sql.postgres.dialect import PostgresDialect
 from ..sql.service import SqlService
 from ..sql.table_names import TableResolver
 from .scheduler import ViewScheduler
-from .statements import CreateView, DropView, ViewStatement
+from .statements import DIALECT_COMMENT, CreateView, DropView, ViewStatement
 
 DELAY: Final = "delay.ms"
 DELAY_DIGITS_MAX: Final = 12
@@ -90,6 +91,8 @@ class MaterializedViews:
         if changes:
             self._authorize(requester, view.name, Operation.ALTER_CONFIGS)
             await admin.set_topic_configs(view.name, changes, is_dry_run=True)
+        if dialect is None and DIALECT_COMMENT.sub("", before.text, 1) == statement.query:
+            statement = dataclasses.replace(statement, query=before.text)
         definition = make_replacement(view, before, *await self._define(statement, requester, dialect, before.delay_ms))
         await self._node.materialized.replace(view.topic_id.bytes, definition)
         if changes:

@@ -1,5 +1,6 @@
 """Parser for CREATE and DROP MATERIALIZED VIEW, which DuckDB does not know. Pure."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import islice, pairwise
@@ -11,6 +12,8 @@ from store.model.identifiers import unquote_name
 from ..sql.lexer import tokenize
 
 CHARACTERS_MAX: Final = 1 << 14
+DIALECT_COMMENT: Final = re.compile(r"\s*/\* postgres_dialect=postgresql TimeZone=(\S+) \*/\s*")
+"""Precedes the listed query, because a backup has only that text, and any listener may define the view from it again."""
 _VERBS: Final = frozenset(("create", "drop", "alter", "refresh"))
 _CREATE_SYNTAX: Final = (
     "CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH ('setting' = 'value', ...)] AS SELECT ..."
@@ -87,7 +90,8 @@ class _StatementParser:
         self._expect("as")
         if self._at == len(self._tokens):
             raise self._make_error()
-        query = self._text[self._tokens[self._at].start : self._tokens[-1].end]
+        comment = DIALECT_COMMENT.match(self._text, self._tokens[self._at - 1].end)
+        query = self._text[comment.start() if comment else self._tokens[self._at].start : self._tokens[-1].end].lstrip()
         return CreateView(path=path, settings=settings, query=query, may_replace=may_replace, may_exist=may_exist)
 
     def parse_drop(self) -> DropView:

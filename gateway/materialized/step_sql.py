@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from datetime import UTC, tzinfo
 from typing import Final
 
-from sharding.api.materialized import QueryKind, StepQuery
+from sharding.api.materialized import ZONE_PREFIX, QueryKind, StepQuery
 from store.model.events import TimeRange
 from store.model.timestamps import format_timestamp_ms
 
@@ -22,9 +22,6 @@ PATTERN_RANGE: Final = f"{RESERVED_PREFIX}input"
 """A condition that selects the input of a pattern."""
 PREFERENCE: Final = f"{RESERVED_PREFIX}preference"
 """The first sort key of a deduplication."""
-ZONE: Final = f"-- {RESERVED_PREFIX}zone {{}}\n"
-"""The first line of a template that was defined outside UTC, with the session's `TimeZone`."""
-ZONE_MIN_FORMAT: Final = 9
 ORDER_COLUMNS: Final = ("_partition", "_offset")
 """Further result columns of row queries and deduplications. They order rows of the same time, and are not stored."""
 FIRST_MS: Final = -62_135_596_800_000
@@ -33,7 +30,7 @@ END_MS: Final = 253_402_214_400_000
 
 
 def read_zone(query: StepQuery) -> tzinfo:
-    return parse_zone(found[1], is_setting=True) if (found := re.match(ZONE.format("(.+)"), query.template)) else UTC
+    return parse_zone(found[1], is_setting=True) if (found := re.match(f"{ZONE_PREFIX}(.+)", query.template)) else UTC
 
 
 def format_range_query(query: StepQuery, span: TimeRange) -> str:

@@ -12,6 +12,9 @@ from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.runs.manifest import SplitManifest
 
 MATERIALIZED_MIN_FORMAT: Final = 8
+ZONE_PREFIX: Final = "-- timesplit_step_zone "
+"""Precedes the session's `TimeZone` in the first line of a template that was defined outside UTC."""
+ZONE_MIN_FORMAT: Final = 9
 
 
 class QueryKind(StrEnum):

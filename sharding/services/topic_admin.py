@@ -13,7 +13,7 @@ from store.model.ticks import LatePolicy
 from store.runs.manifest import SplitManifest
 
 from ..api.configs import ConfigEntry
-from ..api.materialized import MATERIALIZED_MIN_FORMAT
+from ..api.materialized import MATERIALIZED_MIN_FORMAT, ZONE_MIN_FORMAT
 from ..api.sources import CHANNELS_MAX
 from ..api.topics import OFFSETS_TOPIC, HistoryDeletion, NewTopic, Topic, TopicRetention
 from ..backups.checks import check_origin, check_restoring_change
@@ -136,6 +136,9 @@ class TopicAdmin:
         if request.materialized and not await self._formats.wait_for_format(MATERIALIZED_MIN_FORMAT):
             raise InvalidRequestError("Materialized views cannot be created until all nodes are upgraded.")
         return await self._create_topic(request, is_dry_run=is_dry_run)
+
+    async def supports_view_zones(self) -> bool:
+        return await self._formats.wait_if_supported(ZONE_MIN_FORMAT)
 
     async def supports_paths(self) -> bool:
         return await self._formats.wait_if_supported(EXTENDED_SYNTAX_MIN_FORMAT)

@@ -4,6 +4,7 @@ import random
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 from itertools import product
+from unittest.mock import AsyncMock
 from zoneinfo import ZoneInfo
 
 import duckdb
@@ -132,6 +133,10 @@ async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypa
         await create(
             "v", "SELECT _ts, extract(hour FROM _ts)::int / 2 AS n, _ts::date::timestamptz AS d FROM e", "GMT-05:30"
         )
+        listed = node.node.materialized.list_definitions()["v"].text
+        await node.execute("DROP MATERIALIZED VIEW v")
+        for text in (listed, listed.partition("*/ ")[2]):  # as after a restore, without a PostgreSQL session
+            await node.define(text)
         for name, expected in (
             ("hours", Counter(one.replace(minute=0) for one in TIMES).items()),
             ("v", [(one, (one + 5.5 * HOUR).hour // 2) for one in TIMES]),
@@ -144,7 +149,7 @@ async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypa
         with pytest.raises(InvalidQueryError, match="TIMESTAMPTZ"):
             await create("other", "SELECT _ts, _ts::date AS d FROM e")
         await create("quarters", windows.replace("date_trunc", "time_bucket").format("15 minutes"), "Asia/Kolkata")
-        monkeypatch.setattr("gateway.materialized.definitions.ZONE_MIN_FORMAT", 99)
+        monkeypatch.setattr(node.node.topic_admin, "supports_view_zones", AsyncMock(return_value=False))
         with pytest.raises(InvalidQueryError, match="data format"):
             await create("other", windows.format("hour"))
         await create("other", windows.format("hour"), "UTC")
