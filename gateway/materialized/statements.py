@@ -13,7 +13,7 @@ from ..sql.lexer import tokenize
 
 CHARACTERS_MAX: Final = 1 << 14
 DIALECT_COMMENT: Final = re.compile(r"\s*/\* postgres_dialect=postgresql TimeZone=(\S+) \*/\s*")
-"""Precedes the listed query, because a backup has only that text, and any listener may define the view from it again."""
+"""Precedes the listed query, because a backup has only that text, and any listener may define the view from it."""
 _VERBS: Final = frozenset(("create", "drop", "alter", "refresh"))
 _CREATE_SYNTAX: Final = (
     "CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH ('setting' = 'value', ...)] AS SELECT ..."
