@@ -226,6 +226,8 @@ def _name_value_type(value: object) -> str:
         return f"{_STAND_INS.get(kind, kind)}[]"
     if isinstance(value, int) and value.bit_length() > 31:
         return "BIGINT"
+    if isinstance(value, Decimal) and isinstance(power := value.as_tuple().exponent, int) and -19 < power <= 0:
+        return f"DECIMAL({19 - power},{-power})"
     names = VALUE_TYPES | {str: "UNKNOWN", Decimal: "NUMERIC"}
     kind = next((name for one, name in names.items() if isinstance(value, one)), "NULL")
     return "TIMESTAMPTZ" if kind == "TIMESTAMP" and getattr(value, "tzinfo", None) else kind

@@ -89,7 +89,7 @@ def _correct_digits(call: Call) -> str | None:
     """Remove the binary error from arithmetic on a numeric that is a double, so that `29 / 100.0 * 100` is 29."""
     names = {name for _, name in call.rewriter.types.trace(call.operands, "NUMERIC", "extract")}
     if "extract" not in names:
-        result = "$1::DOUBLE // $2" if call.name == "/" else "$0"
+        result = "$1::DOUBLE // $2" if call.name == "/" else "$0::DOUBLE"
         size = "greatest(abs($1), abs($2))" if call.name in {"+", "-"} else f"abs({result})"
         return f"round({result}, least(greatest(14 - floor(log10({size})), 0), 300)::INTEGER)"
     # An epoch has 16 digits, of which six follow the point. Time groups must keep their form to be pushed down.

@@ -9,14 +9,22 @@ from ..expressions import get_string, make_cast, wrap
 from ..postgres.result_names import TYPE_NAMES, name_results
 from ..postgres.types import TYPES
 from ..result_schema import Label
+from ..syntax_tree import Json
 from . import format_rules, function_rules, numbers, pattern_rules, row_values, zone_rules
 from .expression_types import ExpressionTypes
 from .parameters import add_inference
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
 
-_LABELS: Final = {"NUMERIC": "numeric", "DIGITS": "numeric", "JSON": "json", "UUID": "uuid"}
-"""PostgreSQL's names of the types that a result's Arrow type does not tell."""
-_OTHERS: Final = {"VARCHAR": "text", "HUGEINT": "numeric", "BLOB": "bytea", "NULL": "unknown"}
+_LABELS: Final = {
+    "NUMERIC": "numeric",
+    "DECIMAL": "numeric",
+    "HUGEINT": "numeric",
+    "DIGITS": "numeric",
+    "JSON": "json",
+    "UUID": "uuid",
+}
+"""PostgreSQL's names of the types that a result's Arrow type may not tell."""
+_OTHERS: Final = {"VARCHAR": "text", "BLOB": "bytea", "NULL": "unknown"}
 
 
 def _name_type(call: Call) -> str:
@@ -59,14 +67,19 @@ def translate_expressions(draft: Draft) -> bool:
 
 
 def _cast_united_literals(types: ExpressionTypes) -> bool:
-    """Give each text literal in a set operation the type of the other operands."""
+    """Give each text literal and untyped parameter in a set operation the type of the other operands."""
     columns = [one for query in types.draft.binding.queries if query.operands for one in query.columns]
     items = [(one.expression, column) for column in columns for one in column.inputs if one.expression]
-    literals = [(one, types.find_name(column)) for one, column in items if get_string(one) is not None]
+    literals = [(one, types.find_name(column)) for one, column in items if _is_untyped(one, types)]
     for one, kind in literals:
-        if kind.isalpha() and kind not in {"VARCHAR", "UNKNOWN"}:
-            wrap(one, partial(make_cast, type_name="DOUBLE" if kind in {"NUMERIC", "DIGITS", "DECIMAL"} else kind))
+        if kind.isalpha() and kind not in {"VARCHAR", "UNKNOWN", "NULL", "STRUCT", "MAP"}:
+            is_numeric = kind in {"NUMERIC", "DIGITS", "DECIMAL", "HUGEINT"}
+            wrap(one, partial(make_cast, type_name="DOUBLE" if is_numeric else kind))
     return bool(literals)
+
+
+def _is_untyped(item: Json, types: ExpressionTypes) -> bool:
+    return get_string(item) is not None or (item["class"] == "PARAMETER" and types.find(item) in {"NULL", "UNKNOWN"})
 
 
 def _label(column: Column, types: ExpressionTypes) -> Label:
@@ -74,4 +87,4 @@ def _label(column: Column, types: ExpressionTypes) -> Label:
     original = column.list_origins()[0].name
     is_numbered = column.star and original and column.name.rpartition("_")[0] == original
     is_listed = types.draft.listings and "column_names" in item
-    return original if is_numbered else column.name, "" if is_listed else _LABELS.get(types.find(column), "")
+    return original if is_numbered else column.name, "" if is_listed else _LABELS.get(types.find_name(column), "")

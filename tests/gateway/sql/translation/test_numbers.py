@@ -55,6 +55,8 @@ async def test_a_division_truncates_only_certain_integers_and_warns_of_other_who
         for divisor, value in ((2, 3), (2.0, 3.5), (Decimal("2.0"), 3.5), (None, None)):
             assert (await run(one, "SELECT max(n) / $1 FROM t", divisor))[0] == [(value,)]
         assert (await run(one, "SELECT max(extra) FROM (SELECT extra::int FROM t)"))[0] == [(9,)]
+        assert (await run(one, "SELECT sum(n) * $1 FROM t", Decimal("0.1")))[0] == [(Decimal("0.7"),)]
+        assert (await run(one, "SELECT sum(n) FROM t UNION SELECT $1 ORDER BY 1", "10.5"))[0] == [(7,), (10.5,)]
         with pytest.raises(InvalidQueryError, match=r'"t"\.extra'):
             await run(one, "SELECT n AS extra FROM t WHERE extra > 8")
         assert (await run(one, 'SELECT s AS extra FROM t WHERE "t".extra > 8'))[0] == [("b",)]
