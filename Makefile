@@ -134,7 +134,7 @@ shake: $(STAMPS)/dev
 	$(BIN)/python -m tests.shake --processes $(TESTERS) $(BASE:%=--base %) $(TIMES:%=--times %) -- $(ONLY)
 
 # The tests read these variables with `get_size` of tests/support/tiers.py.
-SIZES := SEEDS FIRST KINDS ENGINE FAULTS FOR_S FRAMES FUZZ_MINUTES MINUTES RATE AGE_S KILL_S
+SIZES := SEEDS FIRST KINDS ENGINE FAULTS FOR_S FRAMES STATEMENTS FUZZ_MINUTES MINUTES RATE AGE_S KILL_S
 RUN_GROUPS = $(strip $(foreach name,$(SIZES),$(if $($(name)),EVIDENCE_$(name)=$($(name)))) \
 	$(BIN)/python -m tests.evidence --processes $(TESTERS) $(if $(ANEW),--anew) $(if $(LIST),--list))
 

@@ -167,6 +167,7 @@ def compare_driver(
 OPTIONS = [
     option("--parts", nargs="+", choices=PARTS, default=PARTS),
     option("--drivers", nargs="+", choices=DRIVERS, default=[*DRIVERS]),
+    option("--dialect", choices=("postgresql", "duckdb"), default="postgresql"),
     option("--events", type=int, default=5_000_000),
     option("--rows", type=int, default=1_000_000, help="the approximate size of the large result"),
     option("--runs", type=int, default=21, help="timed runs of each everyday query"),
@@ -181,7 +182,7 @@ def run(args: argparse.Namespace) -> None:
     url, ours = f"postgresql://benchmark@{address}/timesplit", f"{ALL_TRADES} WHERE {{range}}"
     large = Query(f"{args.rows:,} rows", ours, ours.replace("_ts", "ts"), min(1, args.rows / args.events))
     statement, _ = workload.draw_statements(large, Random(3))
-    with start_node(postgres=address) as node:
+    with start_node(postgres=address, postgres_dialect=args.dialect) as node:
         with (
             QuestDb(node.data.with_name("questdb"), has_postgres=True) as questdb,
             closing(Comparison(workload, node, questdb)) as comparison,

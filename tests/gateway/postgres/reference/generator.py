@@ -59,7 +59,7 @@ GROUPS = {
         WITH c AS (SELECT id, <number> AS v FROM t) SELECT v / 2, v + 1 FROM c ORDER BY id
         SELECT v / 4 FROM (SELECT sum(<int>) AS v FROM t GROUP BY tag) g ORDER BY 1 <order>
         SELECT <int> FROM t UNION SELECT <int> FROM t ORDER BY 1 <order>
-        SELECT count(b), count(b.v) FROM t a LEFT JOIN (SELECT <int> AS v FROM t) b ON a.id = b.v
+        SELECT count(*) / 2, count(b.v) FROM t a LEFT JOIN (SELECT <int> AS v FROM t) b ON a.id = b.v
         SELECT id, (SELECT <aggregate> FROM t WHERE id <= o.id) FROM t o ORDER BY o.id
         SELECT tag, count(*) FROM t GROUP BY ROLLUP (tag) HAVING sum(<int>) / 2 > 1 ORDER BY 1 <order>, 2
         SELECT date_trunc('<unit>', _ts), count(*), sum(n) FROM t WHERE _ts <compare> '2026-01-01' GROUP BY 1 ORDER BY 1
