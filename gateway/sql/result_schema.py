@@ -60,7 +60,8 @@ def label_schema(schema: "pa.Schema", labels: Sequence[Label] | None) -> "pa.Sch
     """Attach labels to fields as metadata, because the fields' names must be unique, and Arrow lacks some types."""
     if labels is None:
         return schema
-    names, fields = [name for name, _ in labels], {*schema.names}
+    names = [name for name, _ in labels]
+    fields = {*schema.names, *names}
     kinds = dict(zip(deduplicate_names(names), (kind for _, kind in labels), strict=True))
     for at, own in enumerate(schema.names):
         stem, _, number = own.rpartition("_")

@@ -7,7 +7,18 @@ from store.errors import InvalidQueryError
 from ..constant_times import UNITS_MONTHS, UNITS_US, get_arguments, get_cast_type
 from ..expressions import has_star, list_sort_keys, make_reference, wrap
 from ..lexer import iter_tokens
-from ..syntax_tree import Json, fold_name, get_bare_name, get_node, get_nodes, get_path, get_strings, get_text, walk
+from ..syntax_tree import (
+    Json,
+    fold_name,
+    get_bare_name,
+    get_node,
+    get_nodes,
+    get_path,
+    get_root,
+    get_strings,
+    get_text,
+    walk,
+)
 
 _CALLS: Final = {"count_star": "count", "OPERATOR_COALESCE": "coalesce"}
 _POSTGRESQL_CALLS: Final = _CALLS | {
@@ -61,9 +72,10 @@ def fold_aliases(tree: Json, text: str) -> None:
                 make_reference(f"col{at}") | {"alias": f"column{at + 1}"} for at in range(len(rows[0]))
             ]
         items = dict[str, Json]()
+        may_be_read = node is not get_root(tree) or "modifiers" in node or "group_sets" in node
         for item in (one for one in get_nodes(node, "select_list") if "alias" in one):
             name = item["alias"] = fold(get_text(item, "alias"))
-            if (other := items.setdefault(fold_name(name), item)["alias"]) != name:
+            if (other := items.setdefault(fold_name(name), item)["alias"]) != name and may_be_read:
                 raise InvalidQueryError(f"The column names {other!r} and {name!r} differ only in case. Rename one.")
         for key in list_sort_keys(get_nodes(node, "modifiers")):
             item = items.get(name := get_bare_name(key))
@@ -98,6 +110,8 @@ def _derive_call_name(item: Json) -> str:
 
 
 def _derive_name(item: Json) -> str:
+    if item.get("function_name") == "count" and not any("columns" in one for one in walk(item)):
+        return "count"  # The star of `count(t.*)` does not expand.
     if item["class"] in {"COLUMN_REF", "POSITIONAL_REFERENCE"} or has_star(item):
         return ""
     kind = get_node(item, "type_expr")

@@ -63,3 +63,6 @@ SELECT p.oid, p.oid, g.*, typlen / 3.0 FROM pg_type p, generate_series(1, 1) g W
 SELECT round(avg(n), 2)::text, avg(n)::float8::text, (3::numeric ^ 39)::float8::bigint > 0, '1.00000000001'::text::numeric(38, 20)::text FROM t
 SELECT (3::numeric ^ 39)::bigint -- rejected
 SELECT coalesce(n, 0.5)::text FROM t -- rejected
+SELECT count(b.*), count(t.*), 1 AS a, 2 AS "A" FROM t LEFT JOIN (SELECT n, x FROM t) b ON coalesce(b.n, 1) = id
+SELECT count(b.*) AS c, count(b.*) / 2 AS h FROM t LEFT JOIN (SELECT n FROM t) b ON coalesce(b.n, 1) = id
+SELECT round(2.567, id::int), round(n, -1) FROM t ORDER BY id
