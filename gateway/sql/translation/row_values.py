@@ -9,7 +9,7 @@ from ..constant_times import get_arguments
 from ..draft import Draft
 from ..expressions import get_function, make_reference
 from ..hidden_columns import find_parent, nest_source
-from ..syntax_tree import Json, fold_name, get_bare_name, get_node, get_nodes
+from ..syntax_tree import Json, fold_name, get_bare_name, get_node, get_nodes, walk
 from .rules import Call, Rule
 
 _ORDERS: Final = {
@@ -40,13 +40,31 @@ def _omit_missing_row(call: Call) -> Json | None:
         return None
     if "_offset" in source.columns and source.relation.table:
         return call.fill("CASE WHEN $1 IS NULL THEN NULL ELSE $0 END", make_reference("_offset", source.alias))
-    if not source.is_exact or any(source in one.items for one in call.draft.binding.stars):
-        raise InvalidQueryError(f"The outer join's row {source.alias!r} cannot be a value here. Use its columns.")
-    if "select_list" not in find_parent(source)[0]:
-        nest_source(source, call.fill("true") | {"alias": "~found"})
     members = ", ".join(f"${at + 2}" for at in range(len(source.columns)))
     template = f"CASE WHEN $1 THEN struct_pack({members}) END"
-    return call.fill(template, make_reference("~found", source.alias), *_list_members(call.draft, call.node))
+    return call.fill(template, _mark_rows(call, source), *_list_members(call.draft, call.node))
+
+
+def _mark_rows(call: Call, source: Source) -> Json:
+    """Add a column to a source that is true in each of its rows, and return a reference to it."""
+    counted = {
+        id(one) for each in source.reader.expressions if each.get("function_name") == "count" for one in walk(each)
+    }
+    if not source.is_exact or any(
+        source in one.items and id(one.node) not in counted for one in call.draft.binding.stars
+    ):
+        raise InvalidQueryError(f"The row {source.alias!r} cannot be a value here. Use its columns, or count(*).")
+    if not any(one.get("alias") == "~found" for one in get_nodes(find_parent(source)[0], "select_list")):
+        nest_source(source, call.fill("true") | {"alias": "~found"})
+    return make_reference("~found", source.alias)
+
+
+def _count_rows(call: Call) -> str | None:
+    """Make `count(t.*)` count a row of nulls too."""
+    for star, sources, _ in call.draft.binding.stars:
+        if star is call.operands[0] and "relation_name" in star and "columns" not in star and sources:
+            return "$0" if not sources[0].relation.table and _mark_rows(call, sources[0]) else None
+    return None
 
 
 def _test_members(call: Call) -> Json | None:
@@ -98,6 +116,7 @@ RULES: Final = (
     Rule(
         f"COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_IN COMPARE_NOT_IN COMPARE_BETWEEN {' '.join(_ORDERS)}", None, _compare
     ),
+    Rule("count", 1, _count_rows),
     Rule("SUBQUERY", 1, _keep_null_array),
     Rule("::VARCHAR", 1, lambda call: reject_row(call.draft, call.operands[0])),
 )
