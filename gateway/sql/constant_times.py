@@ -6,7 +6,7 @@ This needs no round trip to the SQL worker. The functions return None for any ex
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Final
 
 from store.model.events import ALL_TIME, TimeRange
@@ -85,7 +85,7 @@ def fold_timestamp_us(expression: Json, inputs: StatementInputs, local: tzinfo |
             return _parse_text_us(read_text(expression, inputs), TIMESTAMP_PATTERN, local)
         case "CAST":
             pattern, child = _LITERAL_PATTERNS.get(get_cast_type(expression)), get_node(expression, "child")
-            if pattern in {_DATE, _LOCAL} and pattern and (text := read_text(child, inputs)) is not None:
+            if pattern in {_DATE, _LOCAL} and pattern and (text := _spell_time(child, inputs)) is not None:
                 return _parse_text_us(text.removesuffix("Z") if pattern.fullmatch(text) else None, pattern, local)
             is_kept = pattern is TIMESTAMP_PATTERN or (pattern is _LOCAL and inputs.zone is UTC)
             return fold_timestamp_us(child, inputs) if is_kept else None
@@ -113,9 +113,18 @@ def fold_months(expression: Json) -> int | None:
     return _fold_interval(expression, UNITS_MONTHS, NO_INPUTS)
 
 
+def _spell_time(expression: Json, inputs: StatementInputs) -> str | None:
+    """Return text as it is, and the text of a parameter that is a date, a local time or a number of days."""
+    value = inputs.parameters.get(get_text(expression, "identifier"))
+    if isinstance(value, timedelta) and value == timedelta(value.days):
+        return f"{value.days} days"
+    is_local = type(value) in {date, datetime} and getattr(value, "tzinfo", None) is None
+    return str(value) if is_local else read_text(expression, inputs)
+
+
 def _fold_interval(expression: Json, units: Mapping[str, int], inputs: StatementInputs) -> int | None:
     if get_cast_type(expression) == "INTERVAL" or expression.get("class") == "CONSTANT":
-        found = _INTERVAL.fullmatch((read_text(get_node(expression, "child") or expression, inputs) or "").lower())
+        found = _INTERVAL.fullmatch((_spell_time(get_node(expression, "child") or expression, inputs) or "").lower())
         unit = None if found is None else units.get(f"to_{found[2]}s")
         return None if found is None or unit is None else int(found[1]) * unit
     unit, arguments = units.get(get_text(expression, "function_name")), get_arguments(expression)

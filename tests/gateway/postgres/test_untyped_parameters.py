@@ -87,6 +87,17 @@ async def test_parameters_keep_their_values(tmp_path, dialect):
                 assert await run(connection, text, value) == [True]
 
 
+async def test_decoded_times_are_pushed_down_like_literals(tmp_path):
+    text = "EXPLAIN SELECT count(*) FROM t WHERE _ts >= %s::date AND _ts < %s::timestamp + %s::interval"
+    values, berlin = ["2026-03-27", "2026-03-28 10:00:00.5", "2 days"], "-cTimeZone=Europe/Berlin"
+    async with postgres_listener(tmp_path, settings=PostgresSettings(dialect="postgresql")) as server:
+        await fill(server)
+        plan = str(await server.rows(text, values, options=berlin))
+        assert "not pushed down" not in plan
+        assert "2026-03-26 23:00" in plan
+        assert "2026-03-30 08:00" in plan
+
+
 async def test_connections_share_inferred_types_until_the_schema_changes(tmp_path, monkeypatch):
     async with postgres_listener(tmp_path) as server:
         text = "SELECT coalesce(a, %s) FROM t LIMIT 1"
