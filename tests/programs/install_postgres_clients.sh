@@ -3,6 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 command -v npm >/dev/null || ../install_packages.sh nodejs npm
+compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || ../install_packages.sh postgresql
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/timesplit/postgres-clients
 mkdir -p "$cache"
 cd "$cache"

@@ -94,8 +94,9 @@ EVIDENCE = (
     ),
     Group(
         "postgres",
-        "Drivers, pgbouncer and Superset on the PostgreSQL listener",
-        "programs/test_postgres_clients.py programs/test_postgres_drivers.py programs/test_superset.py",
+        "The PostgreSQL listener with drivers, pgbouncer and Superset, and against PostgreSQL",
+        "programs/test_postgres_clients.py programs/test_postgres_drivers.py programs/test_superset.py"
+        " gateway/postgres/reference",
         "kafka pgjdbc pgx postgres_clients superset",
     ),
     FLINK,

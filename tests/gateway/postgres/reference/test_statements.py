@@ -1,0 +1,52 @@
+"""Valid PostgreSQL gives PostgreSQL's values, names and types, or an error. `__main__.py` renews the recordings."""
+
+import pytest
+
+from tests.support.postgresql_server import run_postgresql
+from tests.support.tiers import list_rounds
+
+from .generator import generate
+from .results import GENERATED, NAMES, compare, iter_surprises, list_statements, read_recording, run_statements
+from .servers import open_node, open_postgresql
+
+REJECTED_SHARE_MAX = 0.1
+
+
+@pytest.fixture(scope="module")
+def node():
+    with open_node() as connection:
+        yield connection
+
+
+@pytest.fixture(scope="module")
+def postgresql():
+    with run_postgresql() as (port, _), open_postgresql(port) as connection:
+        yield connection
+
+
+def check(node, results, rejected_share_max):
+    surprises = [*iter_surprises(node, results)]
+    assert [one for one in surprises if one[0] != "rejected"] == []
+    assert len(surprises) <= rejected_share_max * len(results), surprises
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_the_results_equal_the_recorded_ones(node, name):
+    results = read_recording(name)
+    assert [one["sql"] for one in results] == list_statements(name), "the recording is outdated"
+    check(node, results, REJECTED_SHARE_MAX if name == GENERATED else 0)
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("name", NAMES)
+def test_the_recordings_are_what_postgresql_returns(postgresql, name):
+    results = run_statements(postgresql, list_statements(name))
+    assert {kind for kind, _ in map(compare, read_recording(name), results)} == {"same"}
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize(("seed", "count"), list_rounds("STATEMENTS", 2_000, round_size=500))
+def test_generated_statements_give_the_results_of_postgresql(node, postgresql, seed, count):
+    results = [*run_statements(postgresql, generate(seed, count))]
+    assert [one for one in results if one.get("error", "22")[:2] != "22"] == [], "only a value may be invalid"
+    check(node, results, REJECTED_SHARE_MAX)
