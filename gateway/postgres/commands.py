@@ -199,12 +199,15 @@ def _parse_set(words: _Words) -> Command:
     if words.accept("default", "local"):
         return Command(Verb.SET, name, is_local=is_local)
     if name == "timezone" and words.accept("interval"):
-        if (found := re.fullmatch(r"([-+]?)([0-9:]+)(?: hours?)?", words.read_word())) is None:
+        offset = f"{words.read_word()} {words.accept('hour to minute', 'hour') or ''}".strip()
+        if (found := re.fullmatch(r"([-+]?)(\d+(?= hours?$)|\d+:[\d:]+)(?: hours?| hour to minute)?", offset)) is None:
             raise PostgresError(SqlState.INVALID_VALUE, "Write the offset as INTERVAL '+02:00' HOUR TO MINUTE.")
-        words.accept("hour to minute", "hour")
         east, west = "-+" if found[1] == "-" else "+-"
         return Command(
-            Verb.SET, name, "<{0}{2}>{1}{2}".format(east, west, found[2].removesuffix(":00")), is_local=is_local
+            Verb.SET,
+            name,
+            "<{0}{2}>{1}{2}".format(east, west, found[2].removesuffix(":00").zfill(2)),
+            is_local=is_local,
         )
     values = [words.read_word()]
     while words.accept(","):

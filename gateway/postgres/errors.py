@@ -27,6 +27,7 @@ class SqlState(StrEnum):
     PROTOCOL_VIOLATION = "08P01"
     NOT_SUPPORTED = "0A000"
     DATA_EXCEPTION = "22000"
+    DIVISION_BY_ZERO = "22012"
     INVALID_VALUE = "22023"
     ACTIVE_TRANSACTION = "25001"
     READ_ONLY = "25006"
@@ -120,4 +121,6 @@ def describe_error(error: Exception) -> tuple[str, str]:
         return SqlState.SYNTAX, text
     if state is SqlState.INVALID_QUERY and "SQL is read-only" in text:
         return SqlState.READ_ONLY, READ_ONLY_MESSAGE
+    if text.startswith("Invalid Input Error: Division by zero"):  # DuckDB suggests a setting that a session lacks.
+        return SqlState.DIVISION_BY_ZERO, "Division by zero. Write nullif(divisor, 0) to get null instead."
     return state, text

@@ -21,6 +21,7 @@ from .expressions import (
     get_function,
     get_integer,
     is_constant,
+    list_alike,
     make_call,
     make_cast,
     make_integer,
@@ -31,7 +32,7 @@ from .expressions import (
 from .match_recognize_parser import MatchClause
 from .nanosecond_times import ZONED
 from .postgres.zones import parse_zone
-from .syntax_tree import Json, get_bare_name, walk
+from .syntax_tree import Json, get_bare_name, get_node, walk
 from .time_macros import LOCAL_HOUR
 
 _ZONE_POSITIONS: Final = {("timezone", 2): 0, ("time_bucket", 3): 2, ("make_timestamptz", 7): 6}
@@ -114,6 +115,17 @@ def separate_hours(draft: Draft, *, has_columns: bool) -> bool:
                 replace_node(call, make_call(LOCAL_HOUR, *arguments))
                 is_changed = True
     return is_changed
+
+
+def reject_shifted_dates(draft: Draft, table: str, dates: list[str]) -> None:
+    for use in (one for one in draft.binding.expressions if dates and get_function(one) not in {"timezone", "count"}):
+        operands = [*list_alike(use), *get_arguments(use), get_node(use, "child")]
+        for one in (one for operand in operands for one in draft.binding.list_origins(operand)):
+            if one.table == table and one.stored and one.stored.name in dates and one.stored.kind == "timestamp(us)":
+                raise InvalidQueryError(
+                    f"The materialized view stores the date {one.name} as midnight in UTC, which the session's time"
+                    f" zone would shift. Write ({one.name} AT TIME ZONE 'UTC')."
+                )
 
 
 def reject_local_times(clause: MatchClause) -> None:

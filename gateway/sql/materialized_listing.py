@@ -3,6 +3,7 @@
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
+import re
 from collections.abc import Container, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -12,11 +13,19 @@ from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.errors import ShardingError
 from store.model.events import TIMESTAMP_MS_MIN
+from store.model.identifiers import unquote_name
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 MATERIALIZED_VIEWS: Final = "information_schema.materialized_views"
+_DATE_ITEM: Final = re.compile(r'(?i) AS DATE\)(?:\)| [-+] \d+)* AS ((?:"[^"]*")+|\w+)')
+
+
+def list_date_columns(node: NodeApi, topic: str) -> list[str]:
+    """Return the columns that a materialized view casts to DATE. Its schema has them as timestamps."""
+    view = node.materialized.list_definitions().get(topic)
+    return [*map(unquote_name, _DATE_ITEM.findall(view.query.template))] if view else []
 
 
 def list_view_queries(node: NodeApi, readable: Container[str]) -> dict[str, str | None]:

@@ -17,14 +17,16 @@ import re
 from collections.abc import Mapping
 from datetime import UTC
 from functools import partial
+from itertools import chain
 from typing import Final
 
+from store.errors import InvalidQueryError
 from store.limits.nonblocking import before_long_work
 from store.model.schema import AttributeType
 
 from .bindings import Column
 from .constant_times import StatementInputs, fold_timestamp_us, get_arguments, read_text
-from .draft import Draft
+from .draft import Draft, Purpose
 from .expressions import (
     CHOOSING_FUNCTIONS,
     get_function,
@@ -90,7 +92,34 @@ def convert_times(draft: Draft) -> bool:
     for operand, target in changes:
         is_macro = target in {TO_BOUND, TO_INSTANT, TO_NANOSECONDS}
         wrap(operand, partial(make_call, target) if is_macro else partial(make_cast, type_name=target))
-    return _convert_mixed(groups, times, draft) or bool(changes)
+    is_changed = _convert_mixed(groups, times, draft) or bool(changes)
+    if is_local and draft.purpose is not Purpose.STEP:
+        draft.current_binding = None
+        _reject_mixed_columns(draft)
+    return is_changed
+
+
+def _reject_mixed_columns(draft: Draft) -> None:
+    """Reject a set operation, USING or IN (SELECT) in which DuckDB would take such a time for a local one."""
+    binding, results = draft.binding, {id(one.node): one.columns for one in draft.binding.queries}
+    groups = [one.inputs for query in binding.queries if query.operands for one in query.columns]
+    groups += [own for one in binding.queries for by in one.joins for own in zip(by.using, by.partners, strict=True)]
+    for use in (one for one in binding.expressions if one.get("subquery_type") == "ANY"):
+        values = get_arguments(left) if get_function(left := get_node(use, "child")) == "row" else [left]
+        columns = [binding.resolve(one) or Column("", expression=one) for one in values]
+        groups += zip(columns, results.get(id(get_node(get_node(use, "subquery"), "node")), ()), strict=False)
+    origins = [Column("", own).list_origins() for own in groups]
+    types = draft.find_types(one.expression for own in origins for one in own if one.expression)
+    for own in origins:
+        kinds = {one: one.stored.kind if one.stored else types.get(id(one.expression)) for one in own}
+        plain = [one.expression or {} for one in own if kinds[one] in {"TIMESTAMP", _PRECISE}]
+        is_zoned = {ZONED, AttributeType.TIMESTAMP, AttributeType.TIMESTAMP_US} & {*kinds.values()}
+        for column in chain(own, *map(binding.list_inputs, plain)) if is_zoned else ():
+            if column.stored and column.stored.kind is AttributeType.TIMESTAMP_NS:
+                raise InvalidQueryError(
+                    f"{column.name} has no time zone, so outside UTC a set operation, USING or IN (SELECT) cannot"
+                    f" combine it with a time that has one. Write {column.name}::timestamptz."
+                )
 
 
 def _convert_mixed(groups: list[list[Json]], times: Mapping[int, bool], draft: Draft) -> bool:

@@ -55,10 +55,10 @@ from .fields.resolver import FieldResolver
 from .fields.source import MisfitError, get_filtered_plan
 from .information_schema import build_listing, list_readable_topics
 from .latest_tables import find_latest_warnings, open_latest_tables, select_tables
-from .local_times import reject_local_times
+from .local_times import reject_local_times, reject_shifted_dates
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
-from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows
+from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_date_columns
 from .parameter_types import ParameterType, apply_hint, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser
 from .passes import run_passes
@@ -329,7 +329,7 @@ class SqlService:
             )
         except NotPushableError:
             return None
-        if bound.has_local_days:
+        if bound.has_local_days or (inputs.zone is not UTC and list_date_columns(self._node, plan.topic)):
             return None
         check_access = partial(self._check_access, requester, [plan.topic])
         check_access()
@@ -439,6 +439,8 @@ class SqlService:
             executor.use_sandbox(msgspec.structs.replace(sandbox, is_serial=draft.orders_quoted_numbers))
         if inputs.zone is not UTC:
             await executor.run(lambda one: one.run(f"SET SESSION TimeZone = {quote_literal(str(inputs.zone))}"))
+            for name, topic in statement.tables.items() if purpose is not Purpose.STEP else ():
+                reject_shifted_dates(draft, name, list_date_columns(self._node, topic))
         draft.listings = await self._open_listings(analyzed, request)
         return _OpenStatement(draft, filters, snapshots, topics)
 

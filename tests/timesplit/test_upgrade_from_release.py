@@ -321,6 +321,34 @@ def use_sync(first, second, edge, topic):
     second.delete(f"/api/v1/topics/{topic}-back/sync")
 
 
+def test_the_last_release_runs_a_view_in_the_dialect_postgresql_and_reads_a_new_user(tmp_path):
+    comment, released = "/* postgres_dialect=postgresql TimeZone={} */", export_last_release()
+    queries = {
+        "each": "SELECT _ts, n / 2 AS n, to_char(_ts, 'Dy HH24') AS a, concat(n > 1, n::float8) AS b, n % 3 AS c,"
+        " n::text ~ '1' AS d, _ts + interval '1 mon -1 day' AS e, _ts AT TIME ZONE 'PST' AS f FROM s",
+        "groups": "SELECT date_bin('5 ms', _ts, '2026-01-01') AS began, max(n) / 2 AS n, round(avg(n), 1) AS a,"
+        " first(n, _ts) AS b, last(n, _ts) AS c FROM s GROUP BY 1",
+    }
+    with ProcessCluster(tmp_path, count=1) as cluster:
+        first, second = cluster.nodes[1], cluster.add(2)
+        for node in (first, second):
+            use_source(node, released)
+            node.start()
+        create_stream(first, "s", [[1]])
+        restart(cluster, 1, ROOT)
+        fetch(first, "PUT", "users/al", {"password": "e=mc²"})
+        for name, query in queries.items():
+            text = f"CREATE MATERIALIZED VIEW {name} WITH (delay.ms = 0) AS {comment} {query}"
+            assert "data format" in call(first, "POST", "sql", {"q": text.format("CET")}).text
+            fetch(first, "POST", "sql", {"q": text.format("UTC")})
+        restart(cluster, 1, released)
+        insert(first, "s", [*range(10), 10**8])
+        for name, expected in (("each", [n // 2 for n in range(10)]), ("groups", [2, 4])):
+            wait_until(lambda name=name: read_numbers(first, name), what=name)
+            assert read_numbers(first, name)[: len(expected)] == expected
+        assert '"al"' in call(second, "GET", "users").text
+
+
 def test_an_aged_directory_of_format_7_shrinks_after_the_upgrade(tmp_path):
     with ProcessCluster(tmp_path, count=1) as cluster:
         node = cluster.nodes[1]

@@ -105,14 +105,16 @@ def _name_user(catalog: Catalog) -> str:
     return f"() AS {quote_literal(catalog.dialect.user)}"
 
 
-def _check_privilege(found: str, granted: str, column: str = "") -> str:
+def _check_privilege(found: str, granted: str, column: str = "", is_known: str = "true") -> str:
     body = f"CASE WHEN {found} > 0 THEN regexp_matches(privilege, '(?i){granted} *(,|$)') END"
-    return f"(x, {column}privilege) AS {body}, (who, x, {column}privilege) AS {body}"
+    rejection = "error('A session knows only its own privileges. Connect as ' || who || ' to check those.')"
+    return f"(x, {column}privilege) AS {body}, (who, x, {column}privilege) AS if({is_known}, {body}, {rejection})"
 
 
 def _check_table_privilege(catalog: Catalog, column: str = "") -> str:
     oids = dict.fromkeys((*catalog.oids.values(), *_SYSTEM_OIDS.values()), "1")
-    return _check_privilege(f"{_look_up(oids, _require(_find_relation(catalog), 'relation'))}::INT", "select", column)
+    found, user = f"{_look_up(oids, _require(_find_relation(catalog), 'relation'))}::INT", catalog.dialect.user
+    return _check_privilege(found, "select", column, f"who::TEXT IN ({quote_literal(user)}, '{catalog.roles[user]}')")
 
 
 _PLAIN_NAME: Final = r"regexp_replace(lower(x::VARCHAR), 'pg_catalog\.|\(.*\)', '', 'g')"

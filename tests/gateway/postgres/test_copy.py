@@ -88,3 +88,26 @@ async def test_a_copy_has_the_acls_and_limits_of_a_query(tmp_path):
             await wait_for_queries(server, 1)
             await wait_for_queries(server, 0)
             await connection.close()
+
+
+async def test_a_copy_has_the_zone_of_its_session_and_can_be_interrupted(tmp_path):
+    endless = "COPY (SELECT repeat('x', 9000), (SELECT max(n) FROM t) FROM range(100000000000)) TO STDOUT"
+    async with postgres_listener(tmp_path) as server, await server.connect() as connection:
+
+        async def read(interrupt):
+            async with connection.cursor().copy(endless) as messages:
+                await messages.read()
+                await interrupt()
+                for _ in range(20_000):
+                    await messages.read()
+
+        await fill(server)
+        await connection.execute("SET postgres_dialect = postgresql; SET TIME ZONE 'America/St_Johns'")
+        assert (await read_error(read(connection.cancel_safe))).sqlstate == "57014"
+        assert "eras" in str(await read_error(read(lambda: server.node.node.erasures.erase("t", b"k"))))
+        failing = "(SELECT 1 / (300000 - range) FROM range(400000) WHERE range % 100 = 0) TO STDOUT"
+        assert (await read_error(copy(connection, failing))).sqlstate == "22012"
+        assert await fetch(connection, "SELECT 1 / nullif(0, 0)") == [(None,)]
+        times = "(VALUES (timestamptz '2026-07-01 00:00:00Z'), (NULL)) TO STDOUT"
+        assert await copy(connection, times) == [b"2026-06-30 21:30:00-02:30\n", b"\\N\n"]
+        await wait_for_queries(server, 0)

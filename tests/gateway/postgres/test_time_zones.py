@@ -12,6 +12,8 @@ import pyarrow as pa
 import pytest
 
 from gateway.materialized.statements import parse_view_statement
+from gateway.postgres.commands import parse_command
+from gateway.postgres.errors import PostgresError
 from gateway.postgres.text_format import format_local_timestamps
 from gateway.sql.constant_times import StatementInputs, fold_timestamp_us
 from gateway.sql.postgres.dialect import PostgresDialect
@@ -117,6 +119,47 @@ async def test_filters_select_the_same_events_in_the_store_and_in_duckdb(tmp_pat
         with pytest.raises(InvalidQueryError, match="UTC offset"):
             await query(node, pattern.format("2023-10-29 12:00:00"), "Europe/Berlin")
         assert (await query(node, pattern.format("2023-10-29 12:00:00+01:00"), "Europe/Berlin"))[0] == rows
+
+
+async def test_a_nanosecond_column_is_never_combined_as_a_local_time(tmp_path):
+    async with view_node(tmp_path) as node:
+        await write_times(node)
+        for source in (
+            "(SELECT {} FROM e UNION SELECT _ts FROM e)",
+            "(SELECT max(_ts) FROM e UNION SELECT date_trunc('minute', {}) FROM e GROUP BY 1)",
+            "e JOIN (SELECT {} AS _ts FROM e) o USING (_ts)",
+            "e WHERE {} IN (SELECT _ts FROM e)",
+            "e WHERE (n, _ts) IN (SELECT n, {} FROM e)",
+            "e WHERE date_trunc('minute', {}) IN (SELECT _ts FROM e)",
+        ):
+            text = f"SELECT count(*) FROM {source}"
+            with pytest.raises(InvalidQueryError, match="time::timestamptz"):
+                await query(node, text.format("time"), "Europe/Berlin")
+            assert (await query(node, text.format("time::timestamptz"), "Europe/Berlin"))[0] == [(len(TIMES),)], source
+        assert (await query(node, "SELECT n FROM e WHERE time IN (SELECT max(time) FROM e)", "CET"))[0] == [(7,)]
+
+
+def test_a_zone_that_is_an_interval_needs_its_unit():
+    for offset in ("'2' HOUR", "'2 hours'", "'+02:00'", "'2:00' HOUR TO MINUTE"):
+        assert parse_command(f"SET TIME ZONE INTERVAL {offset}").value == "<+02>-02"
+    for offset in ("'2'", "'2' HOUR TO MINUTE"):  # PostgreSQL counts seconds and minutes.
+        with pytest.raises(PostgresError):
+            parse_command(f"SET TIME ZONE INTERVAL {offset}")
+
+
+async def test_the_dates_of_a_materialized_view_are_not_shifted(tmp_path):
+    async with view_node(tmp_path) as node:
+        await write_times(node)
+        await node.close_before(0, "e")
+        await node.define('SELECT _ts, _ts::date AS "Day", date(_ts) + 0 AS d, year(_ts::date) AS y FROM e')
+        await node.catch_up()
+        count = sum(one.day == 29 for one in TIMES)
+        for name, form in (("day", "{}::date"), ("d", "{}")):
+            text = f"SELECT count(*) FROM v WHERE y > 0 AND {form} = '2023-10-29'"
+            assert (await query(node, text.format(name), "UTC"))[0] == [(count,)]
+            with pytest.raises(InvalidQueryError, match="AT TIME ZONE 'UTC'"):
+                await query(node, text.format(name), "America/Denver")
+            assert (await query(node, text.format(f"({name} AT TIME ZONE 'UTC')"), "America/Denver"))[0] == [(count,)]
 
 
 async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypatch):

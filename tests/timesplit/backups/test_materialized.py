@@ -88,6 +88,16 @@ async def test_a_restored_materialized_view_is_blocked_and_then_continues_exactl
         assert await one.list_problems() == [("missed", 1)]
 
 
+async def test_a_restored_materialized_view_keeps_its_dialect_and_zone(tmp_path):
+    text = "SELECT _ts, n / 2 + extract(timezone_hour FROM _ts)::int AS n FROM t"
+    async with cluster(tmp_path, f"/* postgres_dialect=postgresql TimeZone=Asia/Tokyo */ {text}") as (nodes, one):
+        await nodes.backup()
+        await roll_back(nodes, "vt")
+        await one.define(text)
+        await advance(one, 2_000, (1_100, 7))
+        assert await one.rows() == [(100, 9), (1_100, 12)]
+
+
 @pytest.mark.parametrize("changed", ["", "t", "w"])
 async def test_a_chain_that_advances_during_a_backup_is_never_ahead_of_its_sources(tmp_path, monkeypatch, changed):
     async with cluster(tmp_path) as (nodes, one):

@@ -95,6 +95,10 @@ async def test_no_system_table_names_another_user_or_an_unreadable_topic(tmp_pat
             assert [one for one in ("payroll", "admin") if one in found] == []
         with pytest.raises(psycopg.Error, match="does not exist"):
             await connection.execute("SELECT has_any_column_privilege('payroll.__latest', 'select')")
+        with pytest.raises(psycopg.Error, match="Connect as admin"):
+            await connection.execute("SELECT has_table_privilege('admin', 'pg_class', 'select')")
+        own = "SELECT has_table_privilege(oid, 'pg_class', 'select') FROM pg_roles WHERE rolname = current_user"
+        assert await (await connection.execute(own)).fetchall() == [(True,)]
 
 
 async def test_a_topic_keeps_a_name_that_the_catalog_has_too(tmp_path):
