@@ -91,8 +91,16 @@ class MaterializedViews:
         if changes:
             self._authorize(requester, view.name, Operation.ALTER_CONFIGS)
             await admin.set_topic_configs(view.name, changes, is_dry_run=True)
-        if dialect is None and DIALECT_COMMENT.sub("", before.text, 1) == statement.query:
+        zone = (comment := DIALECT_COMMENT.match(before.text)) and comment[1]
+        wanted = dialect.list_settings()["TimeZone"] if dialect and dialect.is_postgresql else None
+        if DIALECT_COMMENT.sub("", before.text, 1) == statement.query:
             statement = dataclasses.replace(statement, query=before.text)
+            dialect = PostgresDialect("") if wanted else dialect
+        elif zone != wanted and not DIALECT_COMMENT.match(statement.query):
+            raise InvalidQueryError(
+                f"The materialized view {view.name!r} has another dialect or time zone than this session. To keep its"
+                f" meaning, {f'write {comment[0].strip()} after AS' if comment else 'SET postgres_dialect = duckdb'}."
+            )
         definition = make_replacement(view, before, *await self._define(statement, requester, dialect, before.delay_ms))
         await self._node.materialized.replace(view.topic_id.bytes, definition)
         if changes:

@@ -73,8 +73,8 @@ class StaleStatementError(PostgresError):
     ROUTINE: Final = "RevalidateCachedQuery"
     """The source of this error in PostgreSQL, by which asyncpg and pgjdbc know to prepare the statement again."""
 
-    def __init__(self) -> None:
-        super().__init__(SqlState.NOT_SUPPORTED, "The statement's columns have changed. Prepare it again.")
+    def __init__(self, message: str = "The statement's columns have changed. Prepare it again.") -> None:
+        super().__init__(SqlState.NOT_SUPPORTED, message)
 
 
 # The first matching class wins, so subclasses come before their base classes.

@@ -107,7 +107,7 @@ def test_a_column_is_cast_to_its_described_type(values, kind, expected):
 def test_a_value_that_does_not_fit_its_described_type_is_an_error(value, kind):
     with pytest.raises(PostgresError, match="qty") as caught:
         encode(pa.array([value]), kind)
-    assert caught.value.state == "22000"
+    assert caught.value.state == "0A000"
     assert kind.sql_name in str(caught.value)
 
 

@@ -198,6 +198,24 @@ async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypa
         await create("other", windows.format("hour"), "UTC")
 
 
+async def test_a_replacement_never_takes_another_dialect_or_zone_from_its_session(tmp_path):
+    async with view_node(tmp_path) as node:
+
+        async def define(name, text, dialect):
+            statement = parse_view_statement(f"CREATE OR REPLACE MATERIALIZED VIEW {name} AS {text}")
+            await node.views.execute(statement, ANYONE, dialect)
+            return node.node.materialized.list_definitions()[name].query.template
+
+        await write_times(node)
+        text, utc = "SELECT _ts, n / 2 AS n FROM e", make_dialect("UTC")
+        for name, own in (("v", make_dialect("CET")), ("w", PostgresDialect("al"))):
+            assert await define(name, text, own) == await define(name, text, utc) == await define(name, text, None)
+            with pytest.raises(InvalidQueryError, match="postgres_dialect"):
+                await define(name, f"{text} WHERE n > 0", utc)
+            await define(name, f"{text} WHERE n > 0", own)
+        assert "CET" in await define("v", f"/* postgres_dialect=postgresql TimeZone=CET */ {text}", utc)
+
+
 @pytest.mark.system
 async def test_a_prepared_statement_follows_the_settings(tmp_path):
     async with postgres_listener(tmp_path) as served, await served.connect() as connection:

@@ -111,6 +111,15 @@ async def test_connections_share_inferred_types_until_the_schema_changes(tmp_pat
         assert await server.rows(text, ["007"]) == [("007",)]
 
 
+async def test_a_driver_prepares_a_statement_again_when_its_values_no_longer_fit(tmp_path):
+    async with postgres_listener(tmp_path) as server:
+        connection = await asyncpg.connect(server.uri())
+        for dialect, expected in (("postgresql", 3), ("duckdb", 3.5)):
+            await connection.execute(f"SET postgres_dialect = {dialect}")
+            assert await connection.fetchval("SELECT 7 / 2 AS n") == expected
+        await connection.close()
+
+
 async def test_a_statement_that_fails_at_once_does_not_keep_its_name(tmp_path):
     invalid, valid = ((b"P", b"s\0%b\0\0\0" % one) for one in (b"FROM nothing", b"SELECT 1"))
     execution = [(b"B", b"\0s\0" + bytes(6)), (b"E", bytes(5))]
