@@ -1,10 +1,13 @@
 """IANA time zones and their UTC offset transitions, such as daylight saving time."""
 
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
+from importlib.resources import files
 from itertools import pairwise
+from pathlib import Path
 from typing import Final
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import TZPATH, ZoneInfo, ZoneInfoNotFoundError
 
 from ..errors import InvalidTimeError
 
@@ -13,6 +16,7 @@ DAY_MS: Final = 86_400_000
 YEARS: Final = range(2, 9_999)
 # The number of cached (zone, year) pairs, at a few hundred bytes each.
 CACHED_YEARS: Final = 4_096
+CACHED_ZONES: Final = 1_024
 # No zone has ever had two transitions within three days; the closest were four days apart.
 PROBE_INTERVAL_MS: Final = 3 * DAY_MS
 
@@ -20,12 +24,32 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 
 
+class _PackagedZone(ZoneInfo):
+    def __reduce__(self) -> tuple[object, ...]:
+        return load_zone, (self.key,)
+
+
+@lru_cache(maxsize=CACHED_ZONES)
 def load_zone(name: str) -> tzinfo:
-    """Load a time zone by its IANA name. Raises InvalidTimeError if it is unknown."""
+    """Load a time zone by its IANA name, from the system or the package `tzdata`, whichever is newer.
+
+    DuckDB has a database of its own, with which an outdated system would disagree. Raises: InvalidTimeError.
+    """
     try:
-        return ZoneInfo(name)
+        zone, packaged = ZoneInfo(name), Path(str(files("tzdata")), "zoneinfo")
+        system = next(filter(None, (_read_version(Path(one)) for one in TZPATH)), None)
+        if system is None or system >= _read_version(packaged) or not (packaged / name).is_file():
+            return zone
+        with (packaged / name).open("rb") as file:
+            return _PackagedZone.from_file(file, key=name)
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:
         raise InvalidTimeError(f"Unknown time zone {name!r}. Use an IANA name such as Europe/Berlin.") from error
+
+
+def _read_version(database: Path) -> bytes:
+    with suppress(OSError), (database / "tzdata.zi").open("rb") as file:
+        return file.readline()
+    return b""
 
 
 def try_year(timestamp_ms: int) -> int | None:

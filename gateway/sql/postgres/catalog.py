@@ -13,11 +13,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
-from zoneinfo import ZoneInfo, available_timezones
+from zoneinfo import available_timezones
 
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.topics.configs import is_compacted
+from store.model.time_zones import load_zone
 
 from ..expressions import get_string
 from ..information_schema import LATEST_SUFFIX
@@ -225,7 +226,7 @@ class Catalog:
 def _list_time_zones() -> Rows:
     now = datetime.now(UTC)
     for name in sorted(available_timezones()):
-        local = now.astimezone(ZoneInfo(name))
+        local = now.astimezone(load_zone(name))
         yield {"name": name, "abbrev": local.tzname(), "utc_offset": local.utcoffset(), "is_dst": bool(local.dst())}
 
 

@@ -4,9 +4,10 @@ import re
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import cache
 from typing import Final
-from zoneinfo import ZoneInfo, available_timezones
+from zoneinfo import available_timezones
 
 from store.errors import InvalidQueryError
+from store.model.time_zones import load_zone
 
 UTC_NAMES: Final = re.compile(r"(etc/)?(utc|gmt|uct|universal|zulu|z)|(utc|gmt)?[-+]?00?(:00)?", re.IGNORECASE)
 _POSIX: Final = re.compile(r"(?:[a-z]+|<[-+0-9:]+>)?([-+]?)([01]?[0-9])(?::([0-5][0-9])(?::00)?)?", re.IGNORECASE)
@@ -30,7 +31,7 @@ def parse_zone(name: str, *, is_setting: bool = False) -> tzinfo:
         return _make_fixed(timedelta(hours=int(found[2]), minutes=int(found[3] or 0)) * (1 if found[1] == "-" else -1))
     if (known := _list_names().get(name.lower())) is None:
         raise InvalidQueryError(f"The time zone {name[:100]!r} is not known. Use a name such as 'Europe/Berlin'.")
-    return ZoneInfo(known)
+    return load_zone(known)
 
 
 def spell_setting(value: str) -> str:

@@ -1,6 +1,6 @@
 """Comparison of the store's windows in a time zone with DuckDB's.
 
-The store uses Python's time zone database, which is usually that of the system, and DuckDB has a copy of its own. They
+The store uses the time zone database of the system or of the package `tzdata`, and DuckDB has a copy of its own. They
 disagree whenever only one of them knows about a change of the law.
 """
 

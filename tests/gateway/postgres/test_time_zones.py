@@ -2,6 +2,7 @@
 
 import random
 from collections import Counter
+from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from itertools import product
 from unittest.mock import AsyncMock
@@ -18,6 +19,7 @@ from gateway.postgres.text_format import format_local_timestamps
 from gateway.sql.constant_times import StatementInputs, fold_timestamp_us
 from gateway.sql.postgres.dialect import PostgresDialect
 from store.errors import InvalidQueryError
+from store.model.time_zones import load_zone
 from tests.gateway.sql.test_time_pruning import parse_expression
 from tests.support.postgres_listener import postgres_listener
 from tests.support.view_node import ANYONE, START_MS, ViewNode, view_node
@@ -237,3 +239,12 @@ async def test_a_prepared_statement_follows_the_settings(tmp_path):
             )
         assert await (await connection.execute("SHOW app.user")).fetchall() == [("al",)]
         assert ["postgres_dialect" in one for one in notices] == [True]
+
+
+@pytest.mark.parametrize(("version", "is_system"), [("2020a", False), ("2999a", True)])
+def test_the_newer_time_zone_database_is_used(tmp_path, monkeypatch, version, is_system):
+    (tmp_path / "tzdata.zi").write_text(f"# version {version}\n")
+    monkeypatch.setattr("store.model.time_zones.TZPATH", [tmp_path])
+    zone = load_zone.__wrapped__("Europe/Berlin")
+    assert (zone is BERLIN, str(zone)) == (is_system, "Europe/Berlin")
+    assert deepcopy(CHANGE.astimezone(zone)).utcoffset() == HOUR
