@@ -2,27 +2,31 @@
 
 import re
 from contextlib import suppress
-from datetime import UTC
+from datetime import UTC, timedelta
 from typing import Final
 
 from store.errors import InvalidQueryError
 
 from .constant_times import (
+    UNITS_MONTHS,
     UNITS_US,
-    fold_days,
     fold_interval_us,
     fold_months,
     fold_timestamp_us,
     get_arguments,
+    get_cast_type,
     read_text,
 )
 from .draft import Draft
 from .expressions import (
+    NULL,
     get_function,
     get_integer,
     is_constant,
+    iter_expressions,
     list_alike,
     make_call,
+    make_case,
     make_cast,
     make_integer,
     make_string,
@@ -32,7 +36,7 @@ from .expressions import (
 from .match_recognize_parser import MatchClause
 from .nanosecond_times import ZONED
 from .postgres.zones import parse_zone
-from .syntax_tree import Json, get_bare_name, get_node, walk
+from .syntax_tree import Json, get_bare_name, get_node, get_text, walk
 from .time_macros import LOCAL_HOUR
 
 _ZONE_POSITIONS: Final = {("timezone", 2): 0, ("time_bucket", 3): 2, ("make_timestamptz", 7): 6}
@@ -91,18 +95,30 @@ def subtract_in_utc(draft: Draft) -> bool:
     return bool(pairs)
 
 
-def separate_shifts(draft: Draft) -> bool:
-    """Give shifts by 1 month, 30 days and 720 hours different forms, because DuckDB would compute only one of them."""
-    by_length: dict[int, dict[tuple[bool, bool], list[Json]]] = {}
-    for call in draft.binding.expressions:
-        if get_function(call) in {"+", "-"} and len(own := get_arguments(call)) == 2 and not is_constant(own[0]):
-            months = fold_months(own[1])
-            if us := months * 30 * UNITS_US["to_days"] if months else fold_interval_us(own[1]):
-                by_length.setdefault(us, {}).setdefault((not months, not fold_days(own[1])), []).append(own[0])
-    times = [one for units in by_length.values() for count, own in enumerate(units.values()) for one in own * count]
-    for time in times:
-        wrap(time, lambda one: make_call("+", one, make_call("to_days", make_integer(0))) | {"is_operator": True})
-    return bool(times)
+def separate_intervals(draft: Draft) -> bool:
+    """Hide intervals from DuckDB's optimizer, which merges expressions that differ only as 1 month and 30 days do."""
+
+    def is_interval(node: Json) -> bool:
+        if (name := get_function(node)) in {"+", "-", "*", "/", "date_trunc"}:
+            return (all if name in "+-" else any)(map(is_interval, get_arguments(node)))
+        is_given = isinstance(draft.inputs.parameters.get(get_text(node, "identifier")), timedelta)
+        return is_given or name in UNITS_US or name in UNITS_MONTHS or get_cast_type(node) == "INTERVAL"
+
+    forms: dict[tuple[int | None, str], list[Json]] = {}
+    for call in (one for one in walk(draft.tree) if one.get("class") in {"FUNCTION", "WINDOW", "CASE", "OPERATOR"}):
+        takes_text = get_function(call) in {"+", "-", "time_bucket", "date_add"}
+        for one in iter_expressions([*call.values()], lambda _: True):
+            is_text = takes_text and re.match(r"[-+\d. ]+ [a-zA-Z]", read_text(one, draft.inputs) or "")
+            if (is_text or is_interval(one)) and is_constant(one) and not is_constant(call):
+                us = (fold_months(one) or 0) * 30 * UNITS_US["to_days"] or fold_interval_us(one, draft.inputs)
+                if us is None or us >= UNITS_US["to_days"]:
+                    forms.setdefault((us, draft.parser.format_expression(draft.connection, one)), []).append(one)
+    kept = {us: text for us, text in forms if us or len(forms) == 1}
+    hidden = [(at, one) for at, (us, text) in enumerate(forms, 1) if kept.get(us) != text for one in forms[us, text]]
+    for at, one in hidden:
+        always = make_call("greatest", make_call("random"), make_integer(at))
+        replace_node(one, make_case(always, make_cast({**one}, "INTERVAL"), {**NULL}))
+    return bool(hidden)
 
 
 def separate_hours(draft: Draft, *, has_columns: bool) -> bool:

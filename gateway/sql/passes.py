@@ -14,7 +14,7 @@ from .draft import Draft, Purpose
 from .header_members import read_header_members
 from .json_arguments import decode_json_arguments
 from .json_subscripts import check_subscripts
-from .local_times import resolve_zone_names, separate_hours, separate_shifts, subtract_in_utc
+from .local_times import resolve_zone_names, separate_hours, separate_intervals, subtract_in_utc
 from .modifier_nesting import nest_misplaced_modifiers
 from .nanosecond_times import admit_far_times, convert_times
 from .numeric_text import keep_fractions, keep_joined_fractions, reject_rounded_text
@@ -50,7 +50,6 @@ PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
     (resolve_zone_names, Purpose.DEFINE | Purpose.RUN),
     (accept_spaced_offsets, ~Purpose.STEP),
     (subtract_in_utc, _RUNNING),
-    (separate_shifts, Purpose.DEFINE | Purpose.RUN),
     (read_header_members, _ALWAYS),
     (keep_fractions, ~Purpose.STEP),
     (keep_joined_fractions, Purpose.RUN),
@@ -61,6 +60,7 @@ PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
     (partial(separate_hours, has_columns=False), _RUNNING),
     (_push_down, _RUNNING),
     (partial(separate_hours, has_columns=True), _RUNNING),
+    (separate_intervals, _RUNNING),
     (_decode_json_arguments, ~Purpose.DEFINE),
 )
 """Each pass with its purposes. A template omits the rewrites that each of its steps gets anyway."""

@@ -5,7 +5,7 @@ functions that it introduces are in `macros.py`.
 """
 
 import re
-from collections.abc import Sequence
+from copy import deepcopy
 from functools import partial
 from typing import Final
 
@@ -13,8 +13,12 @@ from store.errors import InvalidQueryError
 
 from ..constant_times import get_arguments
 from ..expressions import (
+    NULL,
+    get_call_orders,
     get_function,
     get_string,
+    iter_expressions,
+    list_alike,
     make_call,
     make_cast,
     make_integer,
@@ -24,7 +28,7 @@ from ..expressions import (
     wrap,
 )
 from ..parser import make_select
-from ..syntax_tree import Json, get_node, get_nodes, get_path, get_root, get_strings, get_text, walk
+from ..syntax_tree import Json, get_node, get_nodes, get_root, get_strings, get_text, walk
 from .result_names import fold_aliases, is_infix, name_results
 from .spelling import JSON_OPERATORS
 
@@ -43,12 +47,7 @@ _JSONB: Final = re.compile(r"to_jsonb|jsonb_(agg|typeof|object_agg|strip_nulls|(
 """The functions that do the same as their twins for `json`. Those that list keys would have to sort them."""
 _ENDS: Final = {"first": "arg_min_null", "last": "arg_max_null"}
 """TimescaleDB's aggregates of a value and a time."""
-_LIKE_FUNCTIONS: Final = {
-    "~~": "like_escape",
-    "!~~": "not_like_escape",
-    "~~*": "ilike_escape",
-    "!~~*": "not_ilike_escape",
-}
+_LIKE_FUNCTIONS: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*": "not_ilike"}
 _ISO_FORMATS: Final = {
     ("to_date", "YYYY-MM-DD"): "DATE",
     ("to_timestamp", "YYYY-MM-DD HH24:MI:SS"): "TIMESTAMPTZ",
@@ -81,7 +80,7 @@ _ARRAY: Final = re.compile(rf"\{{(?:{_ELEMENT.pattern}(?>,{_ELEMENT.pattern})*+)
 def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
     """Rewrite a statement in place, and return whether it changed. `is_postgresql` is the session's dialect."""
     if is_postgresql:
-        fold_aliases(tree, text)
+        _prepare_selects(tree, text)
     is_changed = name_results(tree, is_postgresql=is_postgresql) or is_postgresql
     for item in get_nodes(get_root(tree), "select_list") if is_postgresql else ():
         _show_found_name(item)
@@ -89,7 +88,7 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
         is_changed |= _remove_collation(node)
         is_changed |= _remove_schema(node)
         for item in get_nodes(node, "select_list"):
-            is_changed |= _show_name(item) | _unnest_series(item)
+            is_changed |= _show_name(item) | _unnest_series(item, is_postgresql=is_postgresql)
         match node.get("class") or node.get("type"):
             case "WINDOW":
                 is_changed |= _rewrite_function(node)
@@ -109,6 +108,17 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
                 pass
         is_changed |= _rewrite_binary_comparison(node)
     return is_changed
+
+
+def _prepare_selects(tree: Json, text: str) -> None:
+    fold_aliases(tree, text)
+    for node in walk(tree):
+        if "from_table" in node:
+            _lead_with_merged(node)
+        checks = walk(node["case_checks"]) if "case_checks" in node else ()
+        draws = [one.get("query_location") for one in checks if get_function(one) == "random"]
+        if len(draws) > len({*draws}):  # The parser has copied the operand into each WHEN.
+            raise InvalidQueryError("The operand of CASE must not call random(). Compute it in a subquery in FROM.")
 
 
 def _remove_collation(node: Json) -> bool:
@@ -139,12 +149,12 @@ def _rewrite_function(node: Json) -> bool:
     if name in {"encode", "convert_from"} and len(arguments) == 2:
         return rewrite_bytes(arguments[0])
     if name == "!~":
-        replace_node(node, {"class": "OPERATOR", "type": "OPERATOR_NOT", "children": [_call("~", arguments)]})
+        replace_node(node, {"class": "OPERATOR", "type": "OPERATOR_NOT", "children": [make_call("~", *arguments)]})
         return True
     if name in _LIKE_FUNCTIONS and len(arguments) == 2:
         if (pattern := get_string(arguments[1])) is not None and "\\" not in pattern:
             return False
-        replace_node(node, _call(_LIKE_FUNCTIONS[name], [*arguments, make_string("\\")]))
+        replace_node(node, make_call(f"{_LIKE_FUNCTIONS[name]}_escape", *arguments, make_string("\\")))
         return True
     other = name.replace("jsonb", "json") if _JSONB.fullmatch(name) else name
     other = (len(arguments) == 2 and _ENDS.get(other.removesuffix("_value"))) or _FUNCTIONS.get(other, other)
@@ -178,7 +188,7 @@ def _select_members(node: Json) -> bool:
         raise InvalidQueryError(f"{name}() does not support WITH ORDINALITY. Use row_number() OVER ().")
     value = make_call("json_extract" + "_string" * name.endswith("text"), make_reference("value"), make_string("$"))
     select = get_root(make_select(value)) | {"select_list": [make_reference("key"), value | {"alias": "value"}]}
-    select["from_table"] = {"type": "TABLE_FUNCTION", "function": _call("json_each", arguments), "alias": _MEMBERS}
+    select["from_table"] = {"type": "TABLE_FUNCTION", "function": make_call("json_each", *arguments), "alias": _MEMBERS}
     names = {"alias": name, "column_name_alias": get_strings(node, "column_name_alias")}
     replace_node(node, {"type": "SUBQUERY", "subquery": {"node": select}, **names})
     return True
@@ -190,8 +200,13 @@ def _rewrite_namesake(node: Json, *, is_postgresql: bool) -> bool:
     if name == "regexp_full_match" and is_infix(node):
         raise InvalidQueryError("SIMILAR TO is not supported. Use LIKE, or ~ with a regular expression.")
     if name == "regexp_matches" and is_postgresql and "query_location" in node and not is_infix(node):
-        replace_node(node, _call("unlist", [_call("postgres_matches", arguments)]))  # `unnest` would flatten it.
+        replace_node(node, make_call("unlist", make_call("postgres_matches", *arguments)))  # `unnest` would flatten it.
         return True
+    is_unsorted = is_postgresql and "distinct" in node and not get_call_orders(node)
+    if is_unsorted and name in {"array_agg", "list", "string_agg"}:
+        keys = [deepcopy(one) for one in arguments[:1] if "literal" not in one]  # PostgreSQL sorts to find duplicates.
+        orders = [{"type": "ASCENDING", "null_order": "NULLS LAST", "expression": one} for one in keys]
+        node["order_bys"] = {"type": "ORDER_MODIFIER", "orders": orders}
     if name == "json_object" and is_postgresql and any((get_string(one) or "")[:1] == "{" for one in arguments[:1]):
         raise InvalidQueryError("json_object() takes no arrays. Use json_build_object().")
     kind = len(arguments) == 2 and _ISO_FORMATS.get((name, get_string(arguments[1]) or ""))
@@ -202,8 +217,8 @@ def _rewrite_namesake(node: Json, *, is_postgresql: bool) -> bool:
     if len(arguments) < 2 or (first := get_string(arguments[0])) is None:
         return False
     if name == "date_part" and not is_postgresql and (unit_us := US_PER_PART.get(first.lower().removesuffix("s"))):
-        us = _call(name, [make_string("microseconds"), *arguments[1:]])
-        replace_node(node, _call("/", [us, make_integer(unit_us)]) | {"is_operator": True})
+        us = make_call(name, make_string("microseconds"), *arguments[1:])
+        replace_node(node, make_call("/", us, make_integer(unit_us)) | {"is_operator": True})
         return True
     return False
 
@@ -213,14 +228,29 @@ def _fills_format(text: Json, pattern: Json) -> bool:
     return re.sub(r"\d", "0", get_string(text) or "") == shape
 
 
-def _unnest_series(item: Json) -> bool:
-    """Make `generate_series` in a select list return rows instead of a list."""
-    while item.get("class") == "CAST":
-        item = get_node(item, "child")
-    if get_text(item, "function_name").lower() != "generate_series":
-        return False
-    replace_node(item, _call("unnest", [_call("generate_series", get_arguments(item))]))
-    return True
+def _unnest_series(item: Json, *, is_postgresql: bool) -> bool:
+    """Make `generate_series` in a select list return rows instead of a list, unless DuckDB's syntax needs one."""
+    leaves = "(?i)unnest|unlist|list|array_(?!constructor)|len$" if is_postgresql else "(?!OPERATOR_CAST)"
+    inside = iter_expressions(item, lambda one: bool(re.match(leaves, get_function(one) or get_text(one, "type"))))
+    calls = [one for one in inside if get_text(one, "function_name").lower() == "generate_series"]
+    for call in calls:
+        replace_node(call, make_call("unnest", make_call("generate_series", *get_arguments(call))))
+    return bool(calls)
+
+
+def _lead_with_merged(select: Json) -> None:
+    """Make `*` start with the columns of USING, which DuckDB leaves at their places in the left table."""
+    items, names, pending = get_nodes(select, "select_list"), list[str](), [(get_node(select, "from_table"), True)]
+    stars = [one for one in items if one["class"] == "STAR" and not re.search("relation|columns|_list", str([*one]))]
+    for join, is_leading in pending if stars else ():
+        if join.get("ref_type") in {"REGULAR", "CROSS", "NATURAL"} and join["join_type"] not in {"SEMI", "ANTI"}:
+            if ((own := get_strings(join, "using_columns")) and not is_leading) or join["ref_type"] == "NATURAL":
+                raise InvalidQueryError("* is not supported with NATURAL, or with USING and then ON. Write a.*, b.*.")
+            names += [one for one in own if one not in names]
+            pending += [(get_node(join, "left"), bool(own)), (get_node(join, "right"), False)]
+    for star in stars if names else ():
+        at = items.index(star)
+        items[at : at + 1] = [*map(make_reference, names), star | {"exclude_list": [*names]}]
 
 
 def _rewrite_type(node: Json) -> bool:
@@ -241,12 +271,12 @@ def _rewrite_cast(node: Json) -> bool:
     if kind in _TEXT_TYPES:
         return _show_name(child) or _show_found_name(child)
     if kind == "list" and (elements := _read_array(child)) is not None:
-        node["child"] = _call("list_value", elements)
+        node["child"] = make_call("list_value", *elements)
         return True
     if kind == "bytea" and child.get("class") in {"CONSTANT", "PARAMETER"}:
         return rewrite_bytes(child)
     if kind in {*_OID_TYPES, "regproc"}:
-        replace_node(node, _call(f"postgres_{kind}", [child]))
+        replace_node(node, make_call(f"postgres_{kind}", child))
         return True
     return False
 
@@ -255,14 +285,14 @@ def _show_name(node: Json) -> bool:
     """Make a cast such as `oid::regclass` give the object's name. Where it is not shown, it gives the OID."""
     if (kind := _get_cast_type(node)) not in _OID_TYPES:
         return False
-    replace_node(node, _call(f"postgres_{kind}_name", [_call(f"postgres_{kind}", [get_node(node, "child")])]))
+    replace_node(node, make_call(f"postgres_{kind}_name", make_call(f"postgres_{kind}", get_node(node, "child"))))
     return True
 
 
 def _show_found_name(node: Json) -> bool:
     """Make a call such as `to_regclass('t')` give the object's name."""
     if (kind := get_text(node, "function_name").lower().removeprefix("to_")) in _OID_TYPES:
-        replace_node(node, _call(f"postgres_{kind}_name", [_call(f"to_{kind}", get_arguments(node))]))
+        replace_node(node, make_call(f"postgres_{kind}_name", make_call(f"to_{kind}", *get_arguments(node))))
     return kind in _OID_TYPES
 
 
@@ -276,7 +306,7 @@ def _rewrite_any(node: Json) -> bool:
     if len(arguments := get_arguments(items[0])) != 1 or (elements := _read_array(arguments[0])) is None:
         return False
     is_in: Json = {"class": "OPERATOR", "type": "COMPARE_IN", "children": [node["child"], *elements]}
-    replace_node(node, is_in if elements else _make_constant({"kind": "BOOLEAN", "text": "false"}))
+    replace_node(node, is_in if elements else NULL | {"literal": {"kind": "BOOLEAN", "text": "false"}})
     return True
 
 
@@ -285,26 +315,16 @@ def _rewrite_table_function(node: Json) -> bool:
     function = get_node(node, "function")
     if (name := get_text(function, "function_name").lower()) not in _SCALARS_IN_FROM:
         return False
-    node["function"] = _call("unnest", [_call("list_value", [function])])
+    node["function"] = make_call("unnest", make_call("list_value", function))
     node.setdefault("column_name_alias", [node.setdefault("alias", name)])
     return True
 
 
 def _rewrite_binary_comparison(node: Json) -> bool:
     """Read the literals that a record's key or value is compared with as `bytea`."""
-    if not get_text(node, "type").startswith("COMPARE_"):
-        return False
-    operands = get_nodes(node, "children") or [
-        get_node(node, one) for one in ("left", "right", "input", "lower", "upper")
-    ]
-    if not any(
-        name.lower() in _BINARY_COLUMNS
-        for one in operands
-        if one.get("class") == "COLUMN_REF"
-        for name in get_path(one)[-1:]
-    ):
-        return False
-    return sum(map(rewrite_bytes, operands)) > 0
+    operands = list_alike(node) if get_text(node, "type").startswith("COMPARE_") else []
+    names = {name.lower() for one in operands for name in get_strings(one, "column_names")[-1:]}
+    return bool(names & _BINARY_COLUMNS) and sum(map(rewrite_bytes, operands)) > 0
 
 
 def rewrite_bytes(constant: Json) -> bool:
@@ -326,20 +346,10 @@ def _read_array(node: Json) -> list[Json] | None:
     if (text := get_string(node)) is None or not _ARRAY.fullmatch(text):
         return None
     return [
-        _make_constant({"kind": "NULL_LITERAL"})
-        if bare.strip().upper() == "NULL"
-        else make_string(bare.strip() or re.sub(r"(?s)\\(.)", r"\1", quoted))
+        {**NULL} if bare.strip().upper() == "NULL" else make_string(bare.strip() or re.sub(r"(?s)\\(.)", r"\1", quoted))
         for quoted, bare in _ELEMENT.findall(text[1:-1])
     ]
 
 
 def _get_cast_type(node: Json) -> str:
     return get_text(get_node(node, "type_expr"), "type_name").lower()
-
-
-def _make_constant(literal: Json) -> Json:
-    return {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": literal}
-
-
-def _call(name: str, arguments: Sequence[Json]) -> Json:
-    return make_call(name, *arguments)

@@ -10,9 +10,9 @@ from ..lexer import iter_tokens
 JSON_OPERATORS: Final = {"->": "~member", "#>": "~json_extract_path", "#>>": "~json_extract_path_text"}
 """Each becomes the schema of an operator that has the right precedence. DuckDB's `->` binds more weakly than AND."""
 _MISREAD: Final = re.compile(
-    r"""(?ix) (?<!<)->(?!>) | \#>>? | \be' | (?P<fields>\binterval \s++ (?:year|month|day|hour|minute)\b)
+    r"""(?ix) (?<!<)->(?!>) | \#>>? | \b[ex]' | (?P<fields>\binterval \s++ (?:year|month|day|hour|minute)\b)
     | \b(?P<time>timestamp|time) \s*+ (?P<digits>\(\s*+\d\s*+\)) (?:\s*+with(?:out|(?P<zone>)) \s++time\s++zone\b)?
-    | (?P<cast>::|\bas\b(?=\s++\w++\s*+[()])) \s*+ char(?:acter)?\b (?!\s*+varying) (?P<size>\s*+\()?"""
+    | (?P<cast>::|\bas\b(?=\s++\w++\s*+[()])) \s*+ n?char(?:acter)?\b (?!\s*+varying) (?P<size>\s*+\()?"""
 )
 _ESCAPE: Final = re.compile(r"(?:\\u[0-9a-fA-F]{4}|\\U[0-9a-fA-F]{8})++|\\.")
 
@@ -24,6 +24,8 @@ def respell(text: str) -> str:
         if found := _MISREAD.match(text, token.start()):
             if found["fields"]:
                 raise InvalidQueryError(f"The type {found[0]} is not supported. Use interval with date_trunc().")
+            if found[0].lower() == "x'":
+                raise InvalidQueryError("A bit string in hex is not supported. Write its bits, as in B'1010'.")
             if found["time"]:  # The parser keeps the precision of a quoted type.
                 spelled = f'"{found["time"]}{"" if found["zone"] is None else "tz"}"{found["digits"]}'
             elif found["cast"]:

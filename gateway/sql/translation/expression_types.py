@@ -47,7 +47,7 @@ _RESULTS: Final = [
     for names, signature, result in (
         (
             ("length char_length character_length octet_length bit_length strpos position array_length array_upper"
-            " cardinality json_array_length jsonb_array_length ntile GROUPING_FUNCTION width_bucket"),
+            " cardinality json_array_length ntile GROUPING_FUNCTION width_bucket generate_subscripts"),
             ".*INT:.*", "INTEGER",
         ),
         ("-", "BIGINT: (DATE|UNKNOWN) (DATE|UNKNOWN)", "INTEGER"),
@@ -83,6 +83,9 @@ class ExpressionTypes:
         self._types: dict[int, str] = {}
         self._casts: dict[int, str] = {}
 
+    def get_call_name(self, value: Json | Column) -> str:
+        return self.calls[id(value)][1] if id(value) in self.calls else ""
+
     def find_cast(self, call: Json) -> str | None:
         """Return the type to which DuckDB's result must be converted, if any."""
         if self.calls[id(call)][1] in _CONVERTED:
@@ -100,13 +103,16 @@ class ExpressionTypes:
             self._types[id(value)] = self._find_column(value) if isinstance(value, Column) else self._derive(value)
         return self._types[id(value)]
 
+    def find_scale(self, value: Json | Column) -> int:
+        return int(found[1]) if (found := re.search(r",(\d+)\)$", self.find(value))) else 0
+
     def trace(self, values: Sequence[Json], kinds: str, ends: str) -> Iterator[tuple[Json | Column, str]]:
         """Yield the values of some types from which these are computed, with names, as far as the calls in `ends`."""
         pending, seen = list[Json | Column](values), set[int]()
         for one in pending:
             if id(one) not in seen and re.fullmatch(kinds, self.find_name(one)):
                 seen.add(id(one))
-                yield one, (name := self.calls[id(one)][1] if id(one) in self.calls else "")
+                yield one, (name := self.get_call_name(one))
                 pending += () if re.fullmatch(ends, name) else self._list_inputs(one)
 
     def _list_inputs(self, value: Json | Column) -> Sequence[Json | Column]:
@@ -117,11 +123,8 @@ class ExpressionTypes:
 
     def _find_column(self, column: Column) -> str:
         if column.stored:
-            return (
-                _STORED.get(column.stored.kind or column.stored.stored, "?")
-                if column.name != "_partition"
-                else "INTEGER"
-            )
+            kind = column.stored.kind or column.stored.stored
+            return "INTEGER" if column.name == "_partition" else _STORED.get(kind, "?")
         found = {*map(self.find, self._list_inputs(column))}
         kinds = sorted(found - {"NULL", "UNKNOWN"}) or [
             "VARCHAR" if column.source and found else max(found, default="?")
@@ -171,7 +174,7 @@ class ExpressionTypes:
 
     def _describe(self, expression: Json, kinds: Sequence[str]) -> str:
         parser, connection = self.draft.parser, self.draft.connection
-        text = parser.format_sql(connection, make_select(expression | {"alias": "~"}))
+        text = parser.format_sql(connection, make_select(expression | {"alias": "~", "distinct": False}))
         if names := ", ".join(f'"~{at}"' for at in range(len(kinds))):
             nulls = ", ".join(f"NULL::{_STAND_INS.get(one, one)}" for one in kinds)
             text += f" FROM (SELECT {nulls}) operands({names}) GROUP BY {names}"

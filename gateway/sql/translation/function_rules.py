@@ -6,22 +6,17 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from ..constant_times import UNITS_US, fold_days, fold_interval_us, fold_months
-from ..expressions import NULL, get_integer, get_string, is_constant, list_sort_keys
+from ..constant_times import fold_interval_us, fold_months
+from ..expressions import NULL, get_integer, get_string, replace_node
 from ..lexer import tokenize
 from ..postgres.rewriting import rewrite_bytes
 from ..quoting import quote_literal
-from ..syntax_tree import Json, get_node, get_nodes, walk
-from .expression_types import ExpressionTypes
-from .rule_actions import TEXT, guard, read_constant, reject, with_constant
+from ..syntax_tree import Json, get_node, get_nodes, get_text
+from .rule_actions import COMPARISONS, TEXT, guard, read_constant, reject, with_constant
 from .rules import BOTH, Call, Rule
 
 _ARRAY: Final = r"\S+\]"
-_COMPARISONS: Final = (
-    "COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_LESSTHAN COMPARE_LESSTHANOREQUALTO COMPARE_GREATERTHAN COMPARE_BETWEEN"
-    " COMPARE_GREATERTHANOREQUALTO COMPARE_IN COMPARE_NOT_IN COMPARE_DISTINCT_FROM COMPARE_NOT_DISTINCT_FROM"
-)
-_ALIKE: Final = f"{_COMPARISONS} greatest least nullif OPERATOR_COALESCE CASE_EXPR"
+_ALIKE: Final = f"{COMPARISONS} greatest least nullif OPERATOR_COALESCE CASE_EXPR"
 _TIME_CASTS: Final = "::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL"
 _MISREAD_TIME: Final = r"(?i)^\s*\d\d?[-/ ]\d+[-/ ]\d|\d\s*[ap]m\b|:[\d.]+\s+\S+\s+[a-z]|:\d\d\s+\d+[a-z]"
 """Text from which DuckDB reads a year that is a month, or whose end it ignores."""
@@ -30,6 +25,10 @@ _ZONE_ADVICE: Final = "Write a time as in '2026-01-05 22:00-08', or use to_times
 _TIME_ADVICE: Final = (
     "Write a time as in '2026-01-05 22:00' and an interval as in '2 days 01:30', or use to_timestamp()."
 )
+_ROUNDS_UP: Final = r":\d\d\.\d{5}(\d[6-9]|\d50*[1-9]|[13579]5)"
+"""Matches a time that PostgreSQL rounds to the next microsecond. DuckDB truncates it."""
+_ROUNDED: Final = f"if($1 ~ '{_ROUNDS_UP}', $0 + INTERVAL 1 MICROSECOND, $0)"
+_PADDING_ADVICE: Final = "The type char is not supported with trailing spaces. Use varchar(n), or rpad(x, n)."
 _FROM_ESCAPES: Final = r"""unhex(array_to_string(list_transform(regexp_extract_all($1, '\\[0-3][0-7]{2}|\\\\?|[^\\]+'),
     lambda _part: CASE WHEN _part = '\' THEN error('A backslash in a bytea must be doubled.')
     WHEN _part = '\\' THEN '5c'
@@ -60,14 +59,17 @@ def _get_size(cast: Call) -> int | None:
 
 
 def _cut_text(call: Call) -> str | None:
-    if not (size := _get_size(call) or int(call.name == "::CHAR")):
-        return None
-    if call.name == "::BPCHAR" and size > 1:
-        raise InvalidQueryError(f"char({size}) is not supported. Use varchar({size}), or rpad(x, {size}).")
-    return f"left(again($1::VARCHAR), {size})"
+    size = _get_size(call) or int(call.name == "::CHAR")
+    text = f"left(again($1::VARCHAR), {size})" if size else "again($1::VARCHAR)"
+    if call.name == "::BPCHAR":
+        return guard(f"length({text}) < {size} OR {text} LIKE '% '", _PADDING_ADVICE, text)
+    return text if size else None
 
 
-def _read_byte_literals(call: Call) -> None:
+def _read_literals(call: Call) -> None:
+    is_char = any(call.rewriter.types.get_call_name(one) == "::BPCHAR" for one in call.operands)
+    if is_char and call.name != "||" and any((get_string(one) or "").endswith(" ") for one in call.operands):
+        raise InvalidQueryError(_PADDING_ADVICE)
     literals = [one for one in call.operands if re.search(r"[^ -[\]-~]", get_string(one) or "")]
     for one in literals if literals and (call.name == "sha256" or "BLOB" in call.types) else ():
         rewrite_bytes(one)
@@ -84,10 +86,20 @@ def _round_time(call: Call) -> str | None:
     return f"if({is_midnight}, TIME '24:00:00', {rounded})" if call.name == "::TIME" else rounded
 
 
-def _check_time_literals(call: Call) -> None:
-    for text in map(get_string, call.operands):
+def _read_time_literals(call: Call) -> str | None:
+    for one in call.operands:
+        text = get_string(one)
         if text and re.search(_MISREAD_TIME, text) and re.search("DATE|TIME|INTERVAL", f"{call.name} {call.types}"):
             raise InvalidQueryError(f"The format of {text!r} is not supported. {_TIME_ADVICE}")
+        columns = map(call.rewriter.types.find, call.draft.binding.columns.values())
+        if text and re.search(_ROUNDS_UP, text) and "TIMESTAMP_NS" not in columns:
+            if call.name.startswith("::TIMESTAMP"):
+                return "$0 + INTERVAL 1 MICROSECOND"
+            if kinds := {"TIMESTAMP", "TIMESTAMPTZ"} & {*call.types}:
+                replace_node(one, call.fill(f"$1::{max(kinds)} + INTERVAL 1 MICROSECOND", {**one}))
+            elif {"TIME", "INTERVAL"} & {call.name[2:], *call.types}:
+                raise InvalidQueryError(f"{text!r} is too precise. Write at most six digits after the point.")
+    return None
 
 
 def _truncate_era(call: Call) -> str | None:
@@ -105,13 +117,11 @@ def _truncate_in_zone(_: Call, unit: str) -> str:
     return f"again(timezone($3, again(date_trunc($1, {local}))))"
 
 
-def _separate_units(call: Call) -> str | None:
-    """Give each unit its own form, because DuckDB would merge the sums with a month, 30 days and 720 hours."""
-    if is_constant(call.operands[0]) or fold_days(interval := call.operands[1]):
-        return None
-    if (fold_interval_us(interval) or 1) % UNITS_US["to_days"] == 0:
-        return f"$1 {call.name} ($2 - INTERVAL 1 SECOND) {call.name} INTERVAL 1 SECOND"
-    return f"{call.name.strip('+')}$2 + $1" if fold_months(interval) else None
+def _make_interval(call: Call) -> str | None:
+    units = ("years", "months", "weeks", "days", "hours", "mins", "secs")
+    names = [get_text(one, "name").lower() or units[at] for at, one in enumerate(get_nodes(call.node, "arguments")[:7])]
+    parts = [f"INTERVAL '1 {name}' * ${at}::DOUBLE" for at, name in enumerate(names, 1) if name in units]
+    return " + ".join(parts) if 0 < len(parts) == len(call.operands) else None
 
 
 def _add_interval(call: Call) -> str | None:
@@ -144,9 +154,9 @@ def _map_elements(call: Call, template: str) -> str:
 
 def _cast_elements(call: Call) -> str | None:
     cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
-    found = re.search(r'(?i)(?:text|varchar)"?(\(\d+\)|)\[\]\)', cast)
-    is_needed = found and (found[1] or call.types != ["VARCHAR[]"])
-    return _map_elements(call, f"again({{0}}::VARCHAR{found[1]})") if found and is_needed else None
+    found = re.search(r'(?i)(text|varchar|bpchar)"?(\(\d+\)|)\[\]\)', cast)
+    is_needed = found and (found[2] or call.types != ["VARCHAR[]"])
+    return _map_elements(call, f"again({{0}}::{found[1]}{found[2]})") if found and is_needed else None
 
 
 def _print_elements(call: Call) -> str:
@@ -200,14 +210,6 @@ def _extract_json(call: Call) -> str | None:
     return f"json_extract{'_string' * call.name.endswith(('>>', 'text'))}($1, {path})"
 
 
-def reject_json_order(types: ExpressionTypes) -> None:
-    """DuckDB would sort the texts, so that 10 comes before 9."""
-    if any("JSON" in name.upper() or name == "LAMBDA" for _, name, _, _ in types.calls.values()):
-        for key in list_sort_keys([*walk(types.draft.tree)]):
-            if types.find(types.draft.binding.resolve(key) or key) == "JSON":
-                raise InvalidQueryError("JSON values cannot be sorted. Cast a member, as in (doc->>'a')::numeric.")
-
-
 _TEXT_RULES: Final[tuple[Rule, ...]] = (
     Rule("::VARCHAR ::BPCHAR ::CHAR", None, _cut_text),
     Rule("trim ltrim rtrim", 1, lambda call: f"{call.name}($1, ' ')"),
@@ -229,7 +231,7 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
         ELSE string_split($1, coalesce($2, '')) END"""),
     Rule("string_agg", "BLOB .+", reject("string_agg() takes no bytea. Use convert_from(x, 'UTF8').")),
     Rule("string_agg", r"\S+ NULL", lambda call: _replace_operands(call, "$1, coalesce($2, '')")),
-    Rule(f"|| sha256 {_ALIKE}", None, _read_byte_literals),
+    Rule(f"|| sha256 {_ALIKE}", None, _read_literals),
     Rule("quote_literal", 1, r"""if(contains(again($1::VARCHAR), '\'), 'E''', '''')
         || regexp_replace(again($1::VARCHAR), '[''\\]', '\0\0', 'g') || ''''""", BOTH),
     Rule("quote_nullable", 1, "coalesce(again(quote_literal($1)), 'NULL')", BOTH),
@@ -247,8 +249,9 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
 )  # fmt: skip
 _TIME_RULES: Final[tuple[Rule, ...]] = (
     Rule("::TIMESTAMP ::TIMESTAMPTZ ::TIME", None, _round_time),
-    Rule(f"{_TIME_CASTS} {_ALIKE} + - age time_bucket generate_series", None, _check_time_literals),
-    Rule("::TIMESTAMPTZ", "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}|{_MISREAD_ZONE}'", _ZONE_ADVICE)),
+    Rule(f"{_TIME_CASTS} {_ALIKE} ::TIME + - age time_bucket generate_series", None, _read_time_literals),
+    Rule("::TIMESTAMPTZ", "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}|{_MISREAD_ZONE}'", _ZONE_ADVICE, _ROUNDED)),
+    Rule("::TIMESTAMP ::TIME", "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE, _ROUNDED)),
     Rule(_TIME_CASTS, "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE)),
     Rule("::TIME", "TIMESTAMPTZ", "$1::TIMESTAMP::TIME", BOTH),
     Rule("::VARCHAR", "INTERVAL",
@@ -256,7 +259,7 @@ _TIME_RULES: Final[tuple[Rule, ...]] = (
         '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"""),
     Rule("-", "(DATE|TIMESTAMP|TIMESTAMPTZ) UNKNOWN",
         lambda call: f"again($1 - again($2::{call.types[0]}))" if "literal" in call.operands[1] else None),
-    Rule("+ -", r"(DATE|TIMESTAMP\w*) INTERVAL", _separate_units),
+    Rule("make_interval", None, _make_interval, BOTH),
     Rule("+ -", "TIMESTAMPTZ INTERVAL", _add_interval),
     Rule("+", "TIMESTAMPTZ UNKNOWN|INTERVAL TIMESTAMPTZ", _add_interval),
     Rule("-", "TIME TIME", "to_microseconds(date_diff('microsecond', $2, $1))", BOTH),
@@ -270,9 +273,9 @@ _TIME_RULES: Final[tuple[Rule, ...]] = (
 )  # fmt: skip
 _ARRAY_RULES: Final[tuple[Rule, ...]] = (
     Rule("ARRAY_EXTRACT ARRAY_SLICE", "JSON .*", reject("JSON has no subscripts here. Use -> or ->>.")),
-    Rule("ARRAY_SLICE", r"\S+\]\[\] .*", reject("An array of arrays cannot be sliced. Use list_slice().")),
+    Rule("ARRAY_EXTRACT ARRAY_SLICE array_to_string", r"\S+\]\[\] .*",
+        reject("An array of arrays is not supported here. Use list_extract(), list_slice() or flatten().")),
     Rule("unnest cardinality", r"\S+\]\[\]", lambda call: f"again({call.name}(flatten($1)))"),
-    Rule("array_to_string", r"\S+\]\[\] .*", reject("array_to_string() takes no array of arrays. Use flatten().")),
     Rule("::LIST", r"\w+\[\]", _cast_elements),
     Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+",
         lambda call: None if get_integer(call.operands[1]) else "($1)[greatest($2, 0)]"),
@@ -308,10 +311,11 @@ _JSON_RULES: Final[tuple[Rule, ...]] = (
     Rule("::SMALLINT ::INTEGER ::BIGINT", "JSON", lambda call: f"$1::VARCHAR::DECIMAL(38, 0){call.name}"),
     Rule("json_typeof", 1, """CASE json_type($1) WHEN 'VARCHAR' THEN 'string'
         ELSE lower(regexp_replace(json_type($1), '.*INT|DOUBLE', 'number')) END""", BOTH),
+    Rule("nullif", r"JSON \S+", guard("$2::VARCHAR <> 'null'", "JSON values cannot be compared. Use ->>.")),
     Rule("json_object_keys", 1, "unnest(json_keys($1))", BOTH),
     Rule("json_array_elements", 1, "unnest(json_extract($1, '$[*]'))", BOTH),
     Rule("json_array_elements_text", 1, "unnest(json_extract_string($1, '$[*]'))", BOTH),
-    Rule(f"|| @> <@ {_COMPARISONS}", "(?=.*JSON)((JSON|UNKNOWN) ?)+", reject(
+    Rule(f"|| @> <@ greatest least SUBQUERY {COMPARISONS}", r"(?=.*JSON)((JSON|UNKNOWN)(\[\])* ?)+", reject(
         "JSON values cannot be compared or joined. Use ->>, json_contains() or json_merge_patch().")),
 )  # fmt: skip
 RULES: Final = (*_TEXT_RULES, *_TIME_RULES, *_ARRAY_RULES, *_JSON_RULES)

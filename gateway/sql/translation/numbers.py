@@ -6,6 +6,7 @@ from typing import Final
 from store.errors import InvalidQueryError
 
 from ..bindings import Column
+from ..constant_times import read_text
 from ..expressions import get_call_orders, get_integer, get_string, is_constant, replace_expressions
 from ..hidden_columns import nest_source
 from ..number_texts import DECIMAL_DIGITS_MAX, count_digits
@@ -13,16 +14,14 @@ from ..postgres.rewriting import US_PER_PART
 from ..quoting import quote_name
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from .expression_types import INTEGER
+from .rule_actions import COMPARISONS, guard, reject
 from .rules import DUCKDB, Call, Rule
 
 _EXACT: Final = f"({INTEGER}|HUGEINT|DECIMAL)"
 _NUMERIC: Final = f"({_EXACT}|NUMERIC|DIGITS)"
 _INEXACT: Final = f"(NUMERIC|DIGITS) {_NUMERIC}|{_NUMERIC} (NUMERIC|DIGITS)"
 _WHOLE: Final = rf"({INTEGER}|UNKNOWN|NULL|\?)"
-_COMPARISONS: Final = (
-    "COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_LESSTHAN COMPARE_GREATERTHAN COMPARE_LESSTHANOREQUALTO"
-    " COMPARE_GREATERTHANOREQUALTO COMPARE_BETWEEN"
-)
+_COMPARISONS: Final = re.sub(r"\w+_IN ", "", COMPARISONS)
 _CHECKED: Final = """CASE WHEN abs($1) > 2 ^ 53 OR abs($1) BETWEEN 1e-300 AND {} THEN error('The numeric ' || $1
     || ' was computed as a double, and lacks digits. Cast it to double precision to accept that.') ELSE {} END"""
 # DuckDB's direct casts between doubles and decimals do not round correctly.
@@ -32,6 +31,7 @@ _FLOAT_TEXT: Final = r"""CASE WHEN isnan($1) THEN 'NaN' WHEN abs($1) >= {} AND a
     THEN regexp_replace(rtrim(replace($1::VARCHAR, '.', ''), '0'), '^(-?\d)(\d)', '\1.\2')
         || printf('e+%02d', strpos(abs($1)::VARCHAR, '.') - 2)
     ELSE replace(regexp_replace($1::VARCHAR, '\.0$', ''), 'inf', 'Infinity') END"""
+_BUCKET: Final = "least(greatest(floor(($1 - $2)::DOUBLE * $4 // ($3 - $2)) + 1, 0), $4 + 1)::INTEGER"
 _UNDEFINED: Final = {
     ("sqrt", 1): "$1 < 0",
     ("ln log log10", 1): "$1 <= 0",
@@ -48,10 +48,6 @@ def _convert(call: Call, template: str, operands: list[Json] | None = None) -> J
     return replace_expressions(
         node, lambda one: changed.get(id(one), one) if one is not node and "class" in one else None
     )
-
-
-def _get_scale(call: Call, operand: Json) -> int:
-    return int(found[1]) if (found := re.search(r",(\d+)\)$", call.rewriter.types.find(operand))) else 0
 
 
 def _warn_of_fraction(call: Call) -> None:
@@ -75,7 +71,7 @@ def _divide_integers(call: Call) -> str:
 def _divide(call: Call) -> str | None:
     """Divide doubles with `//`, which keeps the fraction too, but fails on zero."""
     is_exact = all(re.fullmatch(_EXACT, one) for one in call.types)
-    if is_exact and (scale := max(_get_scale(call, one) for one in call.operands)):
+    if is_exact and (scale := max(call.rewriter.types.find_scale(one) for one in call.operands)):
         return f"round($1::DOUBLE * 1e{scale}) // round($2::DOUBLE * 1e{scale})"  # 0.3 / 0.1 must be 3.
     is_safe = re.match(r"[-0.]*[1-9]", get_text(get_node(call.operands[1], "literal"), "text"))
     return None if is_safe and "FLOAT" not in call.types else "$1::DOUBLE // $2::DOUBLE"
@@ -107,9 +103,16 @@ def _widen_first(call: Call) -> Json:
     return _convert(call, f"$1::{kind}", call.operands[:1])
 
 
-def _keep_fraction(call: Call) -> str | None:
+def _extract_part(call: Call) -> str | None:
     unit_us = US_PER_PART.get((get_string(call.operands[0]) or "").lower().removesuffix("s"))
-    return None if unit_us is None else f"date_part('microseconds', $2) / {unit_us}"
+    part, types = None if unit_us is None else f"date_part('microseconds', $2) / {unit_us}", call.rewriter.types
+    # A stored time is finite, and its parts must keep their form to be pushed down.
+    for one, _ in types.trace(call.operands[1:], r"DATE|TIMESTAMP\w*|VARCHAR|UNKNOWN|\?", "now"):
+        is_unknown = isinstance(one, Column) and not (one.stored or one.inputs or one.expression)
+        text = "" if isinstance(one, Column) else read_text(one, call.draft.inputs) or ""
+        if call.types[1] != "?" and (is_unknown or "inf" in text.lower() or types.find(one) == "VARCHAR"):
+            return guard("isinf($2)", "An infinite time has no parts. Exclude it with isfinite().", part or "$0")
+    return part
 
 
 def _round_to_scale(call: Call) -> str | Json | None:
@@ -132,27 +135,20 @@ def _cast_to_numeric(call: Call) -> str | Json | None:
     if text or kind in {"NUMERIC", "DIGITS"}:
         return f"{text or '$1'}::DOUBLE" if text or call.operands[0]["class"] != "PARAMETER" else None
     if re.fullmatch(_EXACT, kind):
-        scale = _get_scale(call, call.operands[0])
+        scale = call.rewriter.types.find_scale(call.operands[0])
         return "$1" if kind == "DECIMAL" and scale > 9 else f"$1::DECIMAL({(26 if scale else 24) + scale}, {scale})"
     if (literal := get_string(call.operands[0])) is not None:
-        return (
-            literal
-            if re.fullmatch(r"-?[0-9]+\.[0-9]+", literal)
-            else "$1::DOUBLE"
-            if count_digits(literal)[1]
-            else None
-        )
+        is_plain = re.fullmatch(r"-?[0-9]+\.[0-9]+", literal)
+        return literal if is_plain else "$1::DOUBLE" if count_digits(literal)[1] else None
     message = "A numeric has at most 10 digits after the point. Cast to numeric(38, 20) or to double precision."
-    return (
-        rf"CASE WHEN regexp_matches($1::VARCHAR, '\.\d{{10}}0*[1-9]|[eE]-[1-9]\d') THEN error('{message}') ELSE $0 END"
-    )
+    return guard(r"$1::VARCHAR ~ '\.\d{10}0*[1-9]|[eE]-[1-9]\d'", message)
 
 
 def _format_numeric(call: Call) -> str:
     types, [operand] = call.rewriter.types, call.operands
     for one, name in types.trace([operand], "NUMERIC|DECIMAL", "round|trunc|floor|ceil|ceiling|sign|extract|::.*"):
         choices = types.calls[id(one)][2] if name in {"CASE_EXPR", "OPERATOR_COALESCE", "greatest", "least"} else ()
-        scales = {_get_scale(call, each) for each in choices if types.find(each) != "NULL"}
+        scales = {types.find_scale(each) for each in choices if types.find(each) != "NULL"}
         if len(scales) > 1 or re.fullmatch(r"/|\^|avg|stddev.*|var.*|sqrt|exp|ln|log.*|pow.*", name):
             raise InvalidQueryError(
                 "The text of a numeric quotient, average, power or choice would have other digits than in PostgreSQL."
@@ -161,11 +157,8 @@ def _format_numeric(call: Call) -> str:
     if call.types == ["DECIMAL"] and types.find(operand) != _UNSCALED:
         return r"regexp_replace($1::VARCHAR, '^(-?)\.', '\10.')"
     _, name, parts, _ = types.calls.get(id(operand), (operand, "", (), ()))
-    if (
-        name == "extract"
-        and (get_string(parts[0]) or "").lower() in {"epoch", "second"}
-        and types.find(parts[1]) != "DATE"
-    ):
+    unit = (get_string(parts[0]) or "").lower() if name == "extract" else ""
+    if unit in {"epoch", "second"} and types.find(parts[1]) != "DATE":
         return "printf('%.6f', $1)"
     decimal = "$1" if call.types == ["DECIMAL"] else _CHECKED.format(1e-15, _DECIMAL)
     return rf"regexp_replace(({decimal})::VARCHAR, '\.?0*$', '')"
@@ -174,9 +167,8 @@ def _format_numeric(call: Call) -> str:
 def _join_texts(call: Call) -> Json | None:
     """Convert the operands of a concatenation to text. Only the functions write a boolean as `t`."""
     kept = r"VARCHAR|UNKNOWN|NULL|\?|BIGINT|INTEGER"
-    if not (
-        others := [one for one, kind in zip(call.operands, call.types, strict=True) if not re.fullmatch(kept, kind)]
-    ):
+    others = [one for one, kind in zip(call.operands, call.types, strict=True) if not re.fullmatch(kept, kind)]
+    if not others:
         return None
     flags = [one for one in others if call.name != "||" and call.rewriter.types.find(one) == "BOOLEAN"]
     call = call._replace(node=_convert(call, "left($1::VARCHAR, 1)", flags))
@@ -210,7 +202,7 @@ RULES: Final = (
     Rule("/", rf"({_NUMERIC}|DOUBLE|FLOAT|UNKNOWN|NULL) \S+", _divide),
     Rule(f"+ - * {_COMPARISONS}", f"FLOAT( {_EXACT})+|{_EXACT} FLOAT", lambda call: _convert(call, "$1::DOUBLE")),
     Rule("sum", "DIGITS", _compute_exactly),
-    Rule("date_part", 2, _keep_fraction),
+    Rule("date_part", 2, _extract_part),
     Rule("div", f"{INTEGER} {INTEGER}", "$1::HUGEINT // $2"),
     Rule("factorial", 1, "factorial($1::INTEGER)"),
     Rule("div", 2, "trunc(again($1 / $2))"),
@@ -222,12 +214,7 @@ RULES: Final = (
         Rule(names, count, f"CASE WHEN {test} THEN error('{names.split()[0]}() is undefined for ' || $1) ELSE $0 END")
         for (names, count), test in _UNDEFINED.items()
     ),
-    Rule(
-        "width_bucket",
-        4,
-        "CASE WHEN $1 + $2 + $3 + $4 IS NOT NULL"
-        " THEN least(greatest(floor(($1 - $2)::DOUBLE * $4 // ($3 - $2)) + 1, 0), $4 + 1)::INTEGER END",
-    ),
+    Rule("width_bucket", 4, f"CASE WHEN $1 + $2 + $3 + $4 IS NOT NULL THEN {_BUCKET} END"),
     Rule("to_hex", "INTEGER", "lower(to_hex($1::BIGINT & 4294967295))"),
     Rule("to_hex", "BIGINT", "lower(to_hex($1::BIGINT))"),
     Rule("generate_series", "INTEGER( INTEGER)+", _narrow_series),
@@ -238,7 +225,7 @@ RULES: Final = (
         "::SMALLINT ::INTEGER ::BIGINT", "NUMERIC|DIGITS", lambda call: _convert(call, _CHECKED.format(0, "round($1)"))
     ),
     Rule("::DECIMAL", 1, _cast_to_numeric),
-    Rule("::BIT", INTEGER, "error('A number cannot be cast to bit. Use bin(x) for its binary digits.')"),
+    Rule("::BIT", 1, reject("A cast to bit is not supported. Use bin(x) for the binary digits of a number.")),
     Rule("::VARCHAR", "DOUBLE", _FLOAT_TEXT.format("1e15")),
     Rule("::VARCHAR", "FLOAT", _FLOAT_TEXT.format("1e6")),
     Rule("::VARCHAR", "DECIMAL|NUMERIC|DIGITS", _format_numeric),

@@ -15,13 +15,10 @@ from ..expressions import is_constant
 from ..parameter_types import BY_DUCKDB_TYPE, DECIMAL_SAMPLE, SAMPLE_VALUES, ParameterType, get_quantified
 from ..syntax_tree import get_node, get_nodes, get_text, walk
 from .expression_types import INTEGER
+from .rule_actions import COMPARISONS
 from .rules import BOTH, Call, Rule, RuleIndex, index_rules
 
-_NAMES: Final = (
-    "+ - * / // % mod greatest least nullif ifnull CASE_EXPR OPERATOR_COALESCE SUBQUERY COMPARE_EQUAL"
-    " COMPARE_NOTEQUAL COMPARE_LESSTHAN COMPARE_GREATERTHAN COMPARE_LESSTHANOREQUALTO COMPARE_GREATERTHANOREQUALTO"
-    " COMPARE_BETWEEN COMPARE_IN COMPARE_NOT_IN COMPARE_DISTINCT_FROM COMPARE_NOT_DISTINCT_FROM"
-)
+_NAMES: Final = f"+ - * / // % mod greatest least nullif ifnull CASE_EXPR OPERATOR_COALESCE SUBQUERY {COMPARISONS}"
 _PATTERNS: Final = {
     ParameterType.INSTANT: "TIMESTAMP_NS|TIMESTAMPTZ",
     ParameterType.DOUBLE: "DOUBLE",

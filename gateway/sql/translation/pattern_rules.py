@@ -1,6 +1,7 @@
 """Rules for regular expressions, which translate PostgreSQL's patterns for DuckDB's engine, RE2."""
 
 import re
+from itertools import pairwise
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -23,6 +24,7 @@ _TOKEN: Final = re.compile(rf"(?s){_ESCAPE}|(\[\^?+)(\]?+(?>\[:\w+:\]|\\.|[^]])*
 _MEMBER: Final = re.compile(rf"(?s){_ESCAPE}|\[:\w+:\]|\[[.=]|\[:[<>]|[()|]")
 _UNSUPPORTED: Final = re.compile(r"\\[yYmMW1-9]|\(\?.|\[[.=]|\[:[<>]")
 _FLAT_GROUP: Final = re.compile(r"(^\(\?i\)|^|\((?:\?:)?+)([^()]*+)(?=\)|$)")
+_WORDS: Final = re.compile(r"\^?\(?[\w |]*\)?\$?")
 _COMPUTED: Final = guard(
     r"regexp_matches($2, '\\[wWbB]|\[[:.=]|\(\?[^:i]')",
     r"A pattern with \w, \b, a named class or options must be a literal or a parameter.", "$2",
@@ -67,6 +69,28 @@ def _build_pattern(call: Call, flags: str) -> str:
     return f"{pattern} || left($2::VARCHAR, 0)"  # The operand may be null, or a parameter that must stay.
 
 
+def _guard_length(call: Call, flags: str, template: str) -> str:
+    """Fail if a later alternative or an optional group gives a longer match, or a shorter one in a lazy pattern."""
+    if (text := read_constant(call, 2)) is None:
+        return guard("$2 ~ '[|]|[)][?*]'", "A pattern with choices must be a literal or a parameter.", template)
+    own = _FLAT_GROUP.sub(_prefer_longest, _TOKEN.sub(_translate, text))
+    variants, bars = list[str](), [list[int]()]
+    for at, mark in enumerate("" if _WORDS.fullmatch(own) else own):
+        bars = [*bars, []] if mark == "(" else bars[:-1] or bars if mark == ")" else bars
+        if mark == "|":
+            bars[-1].append(at)  # The variant makes this group's alternatives so far fail.
+            variants.append(r"\b\B".join(own[start:end] for start, end in pairwise([0, *bars[-1], None])))
+        elif own.startswith((")?", ")*"), at):
+            variants.append(f"{own[:at]}){'+' if own[at + 1] == '*' else '{1}'}{own[at + 2 :]}")
+        if len(variants) > ALTERNATIVES_MAX:
+            raise InvalidQueryError(f"The pattern has over {ALTERNATIVES_MAX} choices. Use regexp_extract().")
+    find = f"regexp_extract{'_all' * ('g' in flags)}($1, '(?s{flags.replace('g', '')})' || {{}})".format
+    order = "<" if re.search(r"[*+?}]\?", _TOKEN.sub("_", text)) and not bars[0] else ">"
+    tests = [f"{find(quote_literal(f'{one}|{own}'))} {order} {find(quote_literal(own))}" for one in variants]
+    advice = "The pattern has matches of several lengths. Put the longer alternative first, or use regexp_extract()."
+    return guard(" OR ".join(tests), advice, template) if tests else template
+
+
 def _list_groups(call: Call) -> range:
     """Return the numbers of the groups that a match returns, where 0 is all of it."""
     if (text := read_constant(call, 2)) is None:
@@ -79,13 +103,14 @@ def _find_matches(call: Call, flags: str) -> str:
     pattern = _build_pattern(call, flags)
     lists = [f"regexp_extract_all($1, {pattern}, {one})" for one in _list_groups(call)]
     members = ", ".join(f"_match[{at + 1}]" for at in range(len(lists)))
-    return f"list_transform(list_zip({', '.join(lists)}), lambda _match: [{members}])[:{-1 if 'g' in flags else 1}]"
+    matches = f"list_transform(list_zip({', '.join(lists)}), lambda _match: [{members}])"
+    return f"({_guard_length(call, flags, matches)})[:{-1 if 'g' in flags else 1}]"
 
 
 def _find_substring(call: Call) -> str | None:
     if not call.draft.is_postgresql and re.fullmatch(r"[-+\d. ]*", read_constant(call, 2) or ""):
         return None  # In DuckDB's dialect, such text is a position.
-    return f"regexp_extract_all($1, {_build_pattern(call, '')}, {_list_groups(call)[0]})[1]"
+    return _guard_length(call, "", f"regexp_extract_all($1, {_build_pattern(call, '')}, {_list_groups(call)[0]})[1]")
 
 
 def _guard_empty_match(call: Call, condition: str, template: str) -> str:
@@ -100,12 +125,13 @@ def _replace(call: Call, flags: str) -> str:
         r"replace(regexp_replace(replace($3, '\\', chr(0)), '\\([^1-9&]|$)', chr(0) || '\1', 'g'), '\&', '\0')"
     )
     start = rf"regexp_replace($1, {_build_pattern(call, flags)}, replace({replacement}, chr(0), '\\')"
-    return _guard_empty_match(call, "$3 <> '' AND $2 NOT LIKE '^%'", f"{start}, 'g')") if "g" in flags else f"{start})"
+    result = _guard_length(call, flags, f"{start}, 'g')" if "g" in flags else f"{start})")
+    return _guard_empty_match(call, "$3 <> '' AND $2 NOT LIKE '^%'", result) if "g" in flags else result
 
 
 def _split(call: Call, flags: str) -> str:
     parts = f"CASE WHEN $2 IS NOT NULL THEN regexp_split_to_array($1, {_build_pattern(call, flags)}) END"
-    return _guard_empty_match(call, "true", parts)
+    return _guard_empty_match(call, "true", _guard_length(call, f"g{flags}", parts))
 
 
 RULES: Final = (

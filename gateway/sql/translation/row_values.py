@@ -1,5 +1,6 @@
 """The rules for rows as values. DuckDB takes a row for a struct, which is never null and whose nulls are equal."""
 
+import re
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -10,6 +11,7 @@ from ..draft import Draft
 from ..expressions import get_function, make_reference
 from ..hidden_columns import find_parent, nest_source
 from ..syntax_tree import Json, fold_name, get_bare_name, get_node, get_nodes, walk
+from .rule_actions import COMPARISONS
 from .rules import Call, Rule
 
 _ORDERS: Final = {
@@ -75,7 +77,8 @@ def _test_members(call: Call) -> Json | None:
 def _compare(call: Call) -> Json | None:
     rows = [get_arguments(one) if get_function(one) == "row" else [] for one in call.operands]
     if not (size := len(rows[0])) or any(len(one) != size for one in rows):
-        return None
+        is_repeated = call.name.endswith("_IN") and "random" in map(get_function, walk(call.operands[0]))
+        return call.fill("CASE WHEN $1 IS NOT NULL THEN $0 END") if is_repeated else None  # This evaluates it once.
     if call.name == "COMPARE_BETWEEN":
         return call.fill("again($1 >= $2) AND again($1 <= $3)")
     if order := _ORDERS.get(call.name):
@@ -113,9 +116,7 @@ def reject_row(draft: Draft, node: Json) -> None:
 RULES: Final = (
     Rule("COLUMN_REF", None, _omit_missing_row),
     Rule("OPERATOR_IS_NULL OPERATOR_IS_NOT_NULL", 1, _test_members),
-    Rule(
-        f"COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_IN COMPARE_NOT_IN COMPARE_BETWEEN {' '.join(_ORDERS)}", None, _compare
-    ),
+    Rule(re.sub(r"\w+_FROM", "", COMPARISONS), None, _compare),
     Rule("count", 1, _count_rows),
     Rule("SUBQUERY", 1, _keep_null_array),
     Rule("::VARCHAR", 1, lambda call: reject_row(call.draft, call.operands[0])),

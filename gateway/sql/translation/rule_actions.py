@@ -11,6 +11,10 @@ from ..quoting import quote_literal
 from ..syntax_tree import get_node
 from .rules import Call
 
+COMPARISONS: Final = (
+    "COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_LESSTHAN COMPARE_LESSTHANOREQUALTO COMPARE_GREATERTHAN COMPARE_BETWEEN"
+    " COMPARE_GREATERTHANOREQUALTO COMPARE_IN COMPARE_NOT_IN COMPARE_DISTINCT_FROM COMPARE_NOT_DISTINCT_FROM"
+)
 TEXT: Final = "(VARCHAR|UNKNOWN|NULL)"
 """Matches the types of an operand that can be text."""
 

@@ -3,27 +3,25 @@
 from functools import partial
 from typing import Final
 
+from store.errors import InvalidQueryError
+
 from ..bindings import Column
+from ..constant_times import get_arguments
 from ..draft import Draft
-from ..expressions import get_string, make_cast, wrap
+from ..expressions import get_string, keeps_rows, list_sort_keys, make_cast, wrap
 from ..postgres.result_names import TYPE_NAMES, name_results
 from ..postgres.types import TYPES
 from ..result_schema import Label
-from ..syntax_tree import Json
+from ..syntax_tree import Json, get_nodes, walk
 from . import format_rules, function_rules, numbers, pattern_rules, row_values, zone_rules
 from .expression_types import ExpressionTypes
 from .parameters import add_inference
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
 
-_LABELS: Final = {
-    "NUMERIC": "numeric",
-    "DECIMAL": "numeric",
-    "HUGEINT": "numeric",
-    "DIGITS": "numeric",
-    "JSON": "json",
-    "UUID": "uuid",
-}
+_NUMERICS: Final = ("NUMERIC", "DECIMAL", "HUGEINT", "DIGITS")
+_LABELS: Final = dict.fromkeys(_NUMERICS, "numeric") | {"JSON": "json", "UUID": "uuid"}
 """PostgreSQL's names of the types that a result's Arrow type may not tell."""
+_KEY_LISTS: Final = ("group_expressions", "partitions", "distinct_on_targets")
 _OTHERS: Final = {"VARCHAR": "text", "BLOB": "bytea", "NULL": "unknown"}
 
 
@@ -33,17 +31,8 @@ def _name_type(call: Call) -> str:
     return f"'{next((one.sql_name for one in TYPES if one.name == name), name)}{'[]' * len(bracket)}'"
 
 
-_RULES: Final = index_rules(
-    [
-        *row_values.RULES,
-        *zone_rules.RULES,
-        *pattern_rules.RULES,
-        *function_rules.RULES,
-        *format_rules.RULES,
-        *numbers.RULES,
-        Rule("pg_typeof", 1, _name_type),
-    ]
-)
+_MODULES: Final = (row_values, zone_rules, pattern_rules, function_rules, format_rules, numbers)
+_RULES: Final = index_rules([*(rule for one in _MODULES for rule in one.RULES), Rule("pg_typeof", 1, _name_type)])
 
 
 def name_columns(draft: Draft) -> bool:
@@ -58,12 +47,37 @@ def translate_expressions(draft: Draft) -> bool:
     rewriter = Rewriter(draft, rules)
     is_changed = rewriter.rewrite()
     if draft.is_postgresql:
-        function_rules.reject_json_order(rewriter.types)
+        _reject_json_keys(rewriter.types)
+        _reject_rounded_recursion(rewriter.types)
         is_changed |= _cast_united_literals(rewriter.types)
         draft.labels = [_label(one, rewriter.types) for one in draft.binding.queries[0].columns]
     if is_changed:
         copy_repeats(draft.tree)
     return is_changed
+
+
+def _reject_json_keys(types: ExpressionTypes) -> None:
+    """DuckDB would compare the texts, so that 10 comes before 9, and 1.0 differs from 1."""
+    if not any("JSON" in name.upper() or name == "LAMBDA" for _, name, _, _ in types.calls.values()):
+        return
+    binding, nodes = types.draft.binding, [*walk(types.draft.tree)]
+    keys = [key for one in nodes for name in _KEY_LISTS for key in get_nodes(one, name)] + list_sort_keys(nodes)
+    keys += [key for one in nodes if one.get("distinct") for key in get_arguments(one)]
+    values = [binding.resolve(one) or one for one in keys]
+    for query in binding.queries:
+        is_set = query.operands and not (keeps_rows(query.node) or query.node.get("union_all"))
+        values += query.columns if is_set or {"type": "DISTINCT_MODIFIER"} in get_nodes(query.node, "modifiers") else ()
+        values += [one for join in query.joins for one in join.using]
+    if any(types.find(one).startswith("JSON") for one in values):
+        raise InvalidQueryError("JSON values cannot be sorted, grouped or made distinct. Use ->>, or cast to text.")
+
+
+def _reject_rounded_recursion(types: ExpressionTypes) -> None:
+    for query in (one for one in types.draft.binding.queries if "cte_name" in one.node):
+        for first, later in zip(*(one.columns for one in query.operands), strict=False):
+            is_finer = types.find(later) in {"NUMERIC", "DIGITS"} or types.find_scale(later) > types.find_scale(first)
+            if is_finer and types.find_name(first) in {"DECIMAL", "HUGEINT"}:
+                raise InvalidQueryError("A recursive query would round a numeric. Cast both parts to double precision.")
 
 
 def _cast_united_literals(types: ExpressionTypes) -> bool:
@@ -73,8 +87,7 @@ def _cast_united_literals(types: ExpressionTypes) -> bool:
     literals = [(one, types.find_name(column)) for one, column in items if _is_untyped(one, types)]
     for one, kind in literals:
         if kind.isalpha() and kind not in {"VARCHAR", "UNKNOWN", "NULL", "STRUCT", "MAP"}:
-            is_numeric = kind in {"NUMERIC", "DIGITS", "DECIMAL", "HUGEINT"}
-            wrap(one, partial(make_cast, type_name="DOUBLE" if is_numeric else kind))
+            wrap(one, partial(make_cast, type_name="DOUBLE" if kind in _NUMERICS else kind))
     return bool(literals)
 
 
@@ -84,7 +97,10 @@ def _is_untyped(item: Json, types: ExpressionTypes) -> bool:
 
 def _label(column: Column, types: ExpressionTypes) -> Label:
     row_values.reject_row(types.draft, item := column.expression or {})
+    if (kind := types.find_name(column)).endswith("[][]") or kind == "TIMETZ":
+        raise InvalidQueryError("An array of arrays or a time of day with a zone cannot be returned. Cast it to text.")
+    label = "bpchar" if types.get_call_name(item) == "::BPCHAR" else _LABELS.get(kind, "")
     original = column.list_origins()[0].name
     is_numbered = column.star and original and column.name.rpartition("_")[0] == original
     is_listed = types.draft.listings and "column_names" in item
-    return original if is_numbered else column.name, "" if is_listed else _LABELS.get(types.find_name(column), "")
+    return original if is_numbered else column.name, "" if is_listed else label

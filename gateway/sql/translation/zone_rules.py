@@ -4,6 +4,7 @@ from typing import Final
 
 from ..constant_times import read_text
 from ..syntax_tree import Json, get_node
+from .rule_actions import reject
 from .rules import Call, Rule
 
 _CHECKED: Final = """timezone(CASE WHEN NOT regexp_full_match($1, '.*/.*|UTC|GMT') THEN error('The time zone ' || $1
@@ -26,6 +27,7 @@ def _keep_origin_local(call: Call) -> Json | None:
 RULES: Final = (
     Rule("time_bucket", 3, _keep_origin_local),
     Rule("timezone", r"\S+ (DATE|UNKNOWN)", "again(timezone($1, again($2::TIMESTAMPTZ)))"),
+    Rule("timezone", r"\S+ TIME(TZ)?", reject("AT TIME ZONE takes no time of day. Add it to a date first.")),
     Rule("timezone", "INTERVAL TIMESTAMP", "timezone('UTC', $2 - $1)"),
     Rule("timezone", "INTERVAL TIMESTAMP(TZ|_NS)", "timezone('UTC', $2::TIMESTAMPTZ) + $1"),
     Rule("timezone", r"(VARCHAR|\?) \S+", _check_computed),

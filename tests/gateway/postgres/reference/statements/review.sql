@@ -1,0 +1,54 @@
+-- Intervals that compare as equal
+SELECT id * interval '1 month', id * interval '30 days', _ts + 30 * interval '1 day', _ts + '1 mon', _ts + '30 days' FROM t ORDER BY id
+SELECT max(_ts + interval '1 month 1 day'), max(_ts + interval '31 days'), min(CASE WHEN ok THEN interval '1 year' END), min(CASE WHEN ok THEN interval '360 days' END) FROM t
+SELECT _ts + interval '1 month' a, _ts + interval '30 days' b, count(*) FROM t GROUP BY _ts + interval '1 month', _ts + interval '30 days' ORDER BY 1
+SELECT count(*) OVER (ORDER BY _ts RANGE interval '1 month' PRECEDING), count(*) OVER (ORDER BY _ts RANGE interval '30 days' PRECEDING) FROM t ORDER BY id
+SELECT id FROM t WHERE _ts + interval '30 days' > '2026-01-31' OR _ts + interval '1 month' > '2026-01-31' ORDER BY 1
+SELECT a = b, c = d FROM (SELECT now() - interval '1 year' a, now() - interval '360 days' b, current_date - interval '1 year' c, current_date - interval '360 days' d FROM t) u
+SELECT count(*) FROM generate_series(current_date + interval '-7 day', current_date + interval '-1 day', interval '1 d')
+SELECT t.id, count(u.id), (SELECT count(*) FROM t v WHERE v._ts < t._ts + interval '720 hours') FROM t LEFT JOIN t u ON u._ts BETWEEN t._ts + interval '30 days' AND t._ts + interval '1 month' GROUP BY t.id, t._ts ORDER BY 1
+SELECT make_interval(days => n::int), make_interval(1, 2, 3, 4, 5, 6, 7.25), make_interval(secs => x, mins => 2) FROM t ORDER BY id
+-- Times
+SELECT '2026-01-01 23:59:59.9999999'::timestamp, '2026-01-01T00:00:00.123456489Z'::timestamptz, ('2026-01-01 00:00:00.123456' || id || '1')::timestamptz FROM t ORDER BY id
+SELECT count(*) FROM t WHERE _ts <= '2026-01-01 00:00:01.4999999'
+SELECT id FROM t WHERE _ts = '2026-01-01 00:00:01.4999999Z'::timestamptz
+SELECT time '10:00:00.1234567' -- rejected
+SELECT extract(year FROM coalesce(lead(_ts) OVER (ORDER BY id), 'infinity')) FROM t -- rejected
+SELECT extract(epoch FROM d) FROM (VALUES (date 'infinity')) v(d) -- rejected
+SELECT extract(year FROM d) FROM (VALUES (date 'infinity'), (date '2026-01-01')) v(d) WHERE isfinite(d)
+SELECT timetz '10:00:00+02' -- rejected
+SELECT timetz '10:00:00+02'::text
+-- Patterns
+SELECT substring('v1.25' FROM '\d+|[0-9]+\.\d+') -- rejected
+SELECT regexp_replace('xyz', 'x?(xy)?', '') -- rejected
+SELECT regexp_match('wxyz', '(w|wx)(y|xyz)') -- rejected
+SELECT substring('v1.25' FROM '[0-9]+\.\d+|\d+'), regexp_replace(s, '^\s+|\s+$', '', 'g'), substring(s FROM 'q=(.*?)(&|$)'), regexp_match(s, '(L|\d)(\d)?', 'i'), regexp_split_to_array(s, ',|\s') FROM t ORDER BY id
+-- Characters, bits and arrays
+SELECT tag::char, 'xyz'::nchar, 'xyz'::char(2), '{xyz}'::char[]::text FROM t ORDER BY id
+SELECT ' '::char || 'x' -- rejected
+SELECT 'x'::char = 'x ' -- rejected
+SELECT X'2A' -- rejected
+SELECT '110'::bit(2) -- rejected
+SELECT array_agg(ARRAY[id, n]) FROM t -- rejected
+SELECT (ARRAY[[5, 6]])[1] -- rejected
+SELECT array_agg(DISTINCT n / 2), string_agg(DISTINCT tag, ','), json_agg(DISTINCT tag), string_agg(DISTINCT x::text, ','), array_agg(DISTINCT 1) FROM t
+SELECT concat(generate_series(1, 2), 'a'), date '2026-01-01' + generate_series(0, 2)
+-- JSON as a key
+SELECT doc::jsonb->'a', count(*) FROM t GROUP BY 1 -- rejected
+SELECT DISTINCT doc::jsonb FROM t -- rejected
+SELECT count(DISTINCT doc::jsonb) FROM t -- rejected
+SELECT count(*) OVER (PARTITION BY doc::jsonb) FROM t -- rejected
+SELECT '1'::jsonb UNION SELECT '1.0'::jsonb -- rejected
+SELECT '1.0'::jsonb IN (SELECT '1'::jsonb) -- rejected
+SELECT nullif('1.0'::jsonb, '1') -- rejected
+SELECT nullif('null'::jsonb, 'null') UNION ALL SELECT (SELECT '1'::jsonb)
+SELECT doc::jsonb->>'a', count(*) FROM t GROUP BY 1 ORDER BY 1
+-- Queries
+WITH RECURSIVE r(a) AS (SELECT 100::numeric UNION ALL SELECT a * 1.05 FROM r WHERE a < 120) SELECT * FROM r -- rejected
+WITH RECURSIVE r(a, b) AS (SELECT 100::float8, 0.5 UNION ALL SELECT a * 1.05, b + 1 FROM r WHERE a < 120) SELECT * FROM r
+SELECT * FROM (SELECT tag, id FROM t) a FULL JOIN (SELECT x, n id FROM t) b USING (id) LEFT JOIN (SELECT 1 c, 'a' tag) c USING (tag) ORDER BY 1, 2, 3
+SELECT * FROM (SELECT id FROM t) a JOIN (SELECT n id FROM t) b USING (id) ORDER BY id
+SELECT id / 2, m FROM (SELECT * FROM t JOIN (VALUES (1, 3)) v(m, n) USING (n)) u WHERE n = 3 ORDER BY 1
+SELECT * FROM (SELECT 1 a, 2 b) x NATURAL JOIN (SELECT 2 b) y -- rejected
+SELECT count(*) FROM generate_series(1, 200) WHERE floor(random() * 2) IN (0, 1)
+SELECT count(CASE floor(random() * 2) WHEN 0 THEN 1 WHEN 1 THEN 1 END) FROM generate_series(1, 200) -- rejected
