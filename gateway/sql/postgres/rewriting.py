@@ -95,7 +95,7 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
             case "FUNCTION":
                 is_changed |= _rewrite_function(node) or _rewrite_namesake(node, is_postgresql=is_postgresql)
             case "CAST":
-                is_changed |= _rewrite_cast(node)
+                is_changed |= _rewrite_cast(node, is_postgresql=is_postgresql)
             case "TYPE":
                 is_changed |= _rewrite_type(node)
             case "SUBQUERY":
@@ -266,7 +266,7 @@ def _rewrite_type(node: Json) -> bool:
     return True
 
 
-def _rewrite_cast(node: Json) -> bool:
+def _rewrite_cast(node: Json, *, is_postgresql: bool) -> bool:
     kind, child = _get_cast_type(node), get_node(node, "child")
     if kind in _TEXT_TYPES:
         return _show_name(child) or _show_found_name(child)
@@ -275,7 +275,7 @@ def _rewrite_cast(node: Json) -> bool:
         return True
     if kind == "bytea" and child.get("class") in {"CONSTANT", "PARAMETER"}:
         return rewrite_bytes(child)
-    if kind in {*_OID_TYPES, "regproc"}:
+    if kind in {*_OID_TYPES, "regproc"} or (kind == "bytea" and not is_postgresql):
         replace_node(node, make_call(f"postgres_{kind}", child))
         return True
     return False

@@ -238,8 +238,9 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
     Rule("pg_size_pretty", 1, "CASE WHEN abs($1) < 10240 THEN $1 || ' bytes' " + " ".join(
         f"WHEN abs($1) / {1024**at} < 10239.5 OR {at} = 5 THEN round($1 / {1024**at})::BIGINT || ' {unit}B'"
         for at, unit in enumerate("kMGTP", 1)) + " END"),
-    Rule("::BLOB", "VARCHAR", rf"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE {_FROM_ESCAPES} END"),
-    Rule("::BLOB", "VARCHAR|JSON", r"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE encode($1) END", BOTH),
+    Rule("::BLOB", "VARCHAR|JSON", rf"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE {_FROM_ESCAPES} END"),
+    Rule("postgres_bytea", "VARCHAR|JSON", r"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE encode($1) END", BOTH),
+    Rule("postgres_bytea", 1, "$1::BLOB", BOTH),
     Rule("encode convert_from convert_to", 2, with_constant(2, _convert_bytes), BOTH),
     Rule("decode", f"{TEXT} {TEXT}", with_constant(2, _convert_bytes), BOTH),
     Rule("||", "BLOB UNKNOWN|UNKNOWN BLOB", "$1::BLOB || $2::BLOB"),
@@ -283,7 +284,7 @@ _ARRAY_RULES: Final[tuple[Rule, ...]] = (
     Rule("::VARCHAR", _ARRAY, _print_array),
     Rule("array_to_string", f"{_ARRAY} .+", _join_array),
     Rule("array_length", 2, "nullif($0, 0)"),
-    Rule("cardinality", _ARRAY, "len($1)", BOTH),
+    Rule("cardinality", _ARRAY, "len($1)"),
     Rule("array_remove", 2, "list_filter($1, lambda _kept: _kept IS DISTINCT FROM $2)", BOTH),
     Rule("|| array_cat", f"{_ARRAY} ({_ARRAY}|NULL)|NULL {_ARRAY}",
         "CASE WHEN coalesce($1, $2) IS NOT NULL THEN list_concat($1, $2) END"),

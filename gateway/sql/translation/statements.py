@@ -99,8 +99,7 @@ def _label(column: Column, types: ExpressionTypes) -> Label:
     row_values.reject_row(types.draft, item := column.expression or {})
     if (kind := types.find_name(column)).endswith("[][]") or kind == "TIMETZ":
         raise InvalidQueryError("An array of arrays or a time of day with a zone cannot be returned. Cast it to text.")
-    label = "bpchar" if types.get_call_name(item) == "::BPCHAR" else _LABELS.get(kind, "")
     original = column.list_origins()[0].name
     is_numbered = column.star and original and column.name.rpartition("_")[0] == original
     is_listed = types.draft.listings and "column_names" in item
-    return original if is_numbered else column.name, "" if is_listed else label
+    return original if is_numbered else column.name, "" if is_listed else _LABELS.get(kind, "")

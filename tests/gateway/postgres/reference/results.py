@@ -16,8 +16,8 @@ FOLDER = Path(__file__).with_name("statements")
 GENERATED = "generated"
 NAMES = [GENERATED, *sorted(one.stem for one in FOLDER.glob("*.sql"))]
 FLOAT4, FLOAT8, NUMERIC, JSON = 700, 701, 1700, 114
-# Drivers decode these alike: `name` and `varchar` as `text`, and `jsonb` as `json`.
-ALIKE_TYPES = {19: 25, 1043: 25, 1015: 1009, 3802: JSON}
+# Drivers decode these alike: `name`, `char` and `varchar` as `text`, and `jsonb` as `json`.
+ALIKE_TYPES = {19: 25, 1042: 25, 1043: 25, 1015: 1009, 3802: JSON}
 
 
 def run_statements(connection, statements):

@@ -45,3 +45,9 @@ async def test_everyday_functions_work_in_both_dialects_and_namesakes_follow_the
             text = "SELECT first(n, _ts), last(n, _ts) FROM t GROUP BY time_bucket('1 day', _ts)"
             assert await read_rows(sql, text, dialect) == [[first, last]]
             assert "first(n)" in str(await read_rows(sql, f"EXPLAIN {text}", dialect))
+
+
+async def test_casts_to_bytes_keep_their_values_and_names_in_duckdb(tmp_path):
+    async with time_node(tmp_path, FakeClock(START_MS)) as node, run_sql_service(node, tmp_path) as sql:
+        text = r"""SELECT b, "postgres_bytea(s)" FROM (SELECT s::blob b, s::bytea FROM (SELECT '\xff61' s))"""
+        assert await read_rows(sql, text, DIALECTS[0]) == [[b"\xff61", b"\xffa"]]

@@ -98,3 +98,25 @@ async def test_plans_and_types_are_cached_and_descriptions_match_results(tmp_pat
         assert not [text for text in texts if "DESCRIBE" in text]
         monkeypatch.delattr(SqlConnection, "query")
         assert (await run(one, direct))[0] == [("b", None, None), ("a", 7, 2.5)]
+
+
+async def test_equal_intervals_stay_apart_in_each_dialect_and_in_a_view(tmp_path):
+    shifts = "max(day(DATE '2026-01-01' + n * INTERVAL 1 MONTH)) a, max(day(DATE '2026-01-01' + n * {})) b FROM t"
+    async with view_node(tmp_path) as one:
+        await one.write(*EVENTS)
+        for dialect in (None, DUCKDB, POSTGRESQL):
+            assert (await run(one, f"SELECT {shifts.format('$1::interval')}", "30 days", dialect=dialect))[0] == [
+                (1, 30)
+            ]
+        text = f"CREATE MATERIALIZED VIEW v AS SELECT date_trunc('second', _ts) d, {shifts} GROUP BY d"
+        await one.views.execute(parse_view_statement(text.format("INTERVAL 30 DAYS")), ANYONE, None)
+        await one.close_before(1_000)
+        await one.catch_up()
+        assert await one.rows(columns="a, b") == [(0, 1, 30)]
+
+
+async def test_a_star_starts_with_an_undeclared_field_of_using(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.write(*EVENTS)
+        [row], _ = await run(one, "SELECT * FROM t WHERE s = 'b'")
+        assert (await run(one, "SELECT * FROM t JOIN (VALUES (1, 9)) v(m, extra) USING (extra)"))[0] == [(9, *row, 1)]
