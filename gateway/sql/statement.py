@@ -48,6 +48,7 @@ _VIEW_STATEMENT: Final = re.compile(r"\b(create|replace|drop|alter|refresh)\s+ma
 _INDEX_STATEMENT: Final = re.compile(r"\b(create|unique|drop)\s+index\b", re.IGNORECASE)
 _QUOTING_HINT: Final = "put a name in double quotes if it contains a dash or is a SQL keyword"
 _HINTS: Final = (
+    (re.compile(r"(?i)\?[|&]?\s*(?:'\w|'\{|array\b)"), "to test for a JSON key, write json_exists(doc, 'key')"),
     (
         re.compile(r"\bSAMPLE\s+BY\b", re.IGNORECASE),
         "for SAMPLE BY write SELECT time_bucket(INTERVAL 1 hour, _ts) AS hour, … GROUP BY hour",

@@ -28,7 +28,7 @@ from ..expressions import (
     wrap,
 )
 from ..parser import make_select
-from ..syntax_tree import Json, get_node, get_nodes, get_root, get_strings, get_text, walk
+from ..syntax_tree import Json, get_bare_name, get_node, get_nodes, get_root, get_strings, get_text, walk
 from .result_names import fold_aliases, is_infix, name_results
 from .spelling import JSON_OPERATORS
 
@@ -115,10 +115,23 @@ def _prepare_selects(tree: Json, text: str) -> None:
     for node in walk(tree):
         if "from_table" in node:
             _lead_with_merged(node)
+        elif re.fullmatch("jsonb?_array_elements(_text)?", get_function(get_node(node, "function"))):
+            _unnest_elements(node, tree)
+        for bound in (get_node(node, one) for one in ("start_expr", "end_expr") if one in node):
+            if re.search("[a-zA-Z:]", get_string(bound) or ""):
+                wrap(bound, partial(make_cast, type_name="INTERVAL"))
         checks = walk(node["case_checks"]) if "case_checks" in node else ()
         draws = [one.get("query_location") for one in checks if get_function(one) == "random"]
         if len(draws) > len({*draws}):  # The parser has copied the operand into each WHEN.
             raise InvalidQueryError("The operand of CASE must not call random(). Compute it in a subquery in FROM.")
+
+
+def _unnest_elements(source: Json, tree: Json) -> None:
+    """Rewrite `FROM json_array_elements(…) e`, whose column can be written as `value` or as `e`."""
+    name = get_function(call := get_node(source, "function"))
+    elements = make_call("json_extract" + "_string" * name.endswith("text"), *get_arguments(call), make_string("$[*]"))
+    source["function"], alias = make_call("unnest", elements), str(source.setdefault("alias", name))
+    source.setdefault("column_name_alias", [alias if alias.lower() in map(get_bare_name, walk(tree)) else "value"])
 
 
 def _remove_collation(node: Json) -> bool:
@@ -182,7 +195,7 @@ def _rewrite_json_operator(node: Json) -> None:
 def _select_members(node: Json) -> bool:
     """Give `json_each` only PostgreSQL's two columns."""
     name, arguments = get_function(function := get_node(node, "function")), get_arguments(function)
-    if name not in {"json_each", "json_each_text"} or len(arguments) != 1 or node.get("alias") == _MEMBERS:
+    if not re.fullmatch("jsonb?_each(_text)?", name) or len(arguments) != 1 or node.get("alias") == _MEMBERS:
         return False
     if node.get("with_ordinality") == "WITH_ORDINALITY":
         raise InvalidQueryError(f"{name}() does not support WITH ORDINALITY. Use row_number() OVER ().")

@@ -145,7 +145,7 @@ class ExpressionTypes:
         if number := re.fullmatch(r"-?(\d{1,18})(?:\.(\d{1,18}))?", get_text(get_node(node, "literal"), "text")):
             whole, scale = number[1], len(number[2] or "")  # Literals vary too much to be cached.
             return f"DECIMAL({len(whole) + scale},{scale})" if scale else _name_value_type(int(whole))
-        if node["class"] in {"COLUMN_REF", "SUBQUERY", "POSITIONAL_REFERENCE"}:
+        if node["class"] in {"COLUMN_REF", "SUBQUERY", "POSITIONAL_REFERENCE"} or name == "COLUMN_REF":
             kind = self.find(column) if (column := self.draft.binding.resolve(node)) else "?"
             return self._describe_in_scope(node, queries) if kind == "?" else kind
         if (kind := self._describe_call(node, keeps_constants=False)) == "?":

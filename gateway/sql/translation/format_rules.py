@@ -40,7 +40,8 @@ def _read_time_format(text: str, codes: dict[str, str]) -> list[tuple[str, str, 
     parts = list[tuple[str, str, bool]]()
     for fill_mode, field, quoted, other in _TIME_TOKEN.findall(text):
         if field and field.upper() not in codes:
-            raise InvalidQueryError(f"The field {field} of a format is not supported. Use strftime() or strptime().")
+            remedy = "OF for the UTC offset" if field.upper() == "TZ" else "strftime() or strptime()"
+            raise InvalidQueryError(f"The field {field} of a format is not supported. Use {remedy}.")
         literal = re.sub(r"\\(.)", r"\1", quoted + other).replace("%", "%%")
         parts.append((codes[field.upper()] if field else literal, field, not fill_mode))
     return parts

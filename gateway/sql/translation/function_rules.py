@@ -6,12 +6,13 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from ..constant_times import fold_interval_us, fold_months
-from ..expressions import NULL, get_integer, get_string, replace_node
+from ..bindings import Column
+from ..constant_times import fold_interval_us, fold_months, get_arguments
+from ..expressions import NULL, get_call_orders, get_integer, get_string, replace_node
 from ..lexer import tokenize
 from ..postgres.rewriting import rewrite_bytes
 from ..quoting import quote_literal
-from ..syntax_tree import Json, get_node, get_nodes, get_text
+from ..syntax_tree import Json, get_node, get_nodes, get_text, walk
 from .rule_actions import COMPARISONS, TEXT, guard, read_constant, reject, with_constant
 from .rules import BOTH, Call, Rule
 
@@ -146,6 +147,11 @@ def _sum_intervals(call: Call) -> Json | None:
     return None if call.node.get("distinct") else call.fill(total, *(_replace_operands(call, one) for one in parts))
 
 
+def _check_percentile(call: Call) -> None:
+    if any(call.rewriter.types.find(get_node(one, "expression")) == "INTERVAL" for one in get_call_orders(call.node)):
+        raise InvalidQueryError("percentile_cont() takes no intervals. Order by extract(epoch FROM x).")
+
+
 def _map_elements(call: Call, template: str) -> str:
     """Return a template that applies another to each element, which is `{0}` in it and has a type for the rules."""
     kind = re.sub(r"\[\d*\]$", "", call.rewriter.types.find(call.operands[0]))
@@ -181,12 +187,32 @@ def _slice_array(call: Call) -> str:
     return f"($1)[{' : '.join(bounds)}]"
 
 
+def _is_document(column: Column | None) -> bool:
+    """Return whether a column is an attribute of the type `json`, which DuckDB reads as text."""
+    return column is not None and all(one.stored and one.stored.kind == "json" for one in column.list_origins())
+
+
+def _nest_document(call: Call) -> str | None:
+    is_list = call.rewriter.types.get_call_name(value := call.operands[0]) in {"list", "array_agg"}
+    column = call.draft.binding.resolve(get_arguments(value)[0] if is_list else value)
+    return f"to_json($1::JSON{'[]' * is_list})" if _is_document(column) else None
+
+
+def _print_jsonb(call: Call) -> str | None:
+    """Decode escapes, which only `json` keeps. The two types differ in the tree by the length of their text."""
+    inputs = [one for one, name in call.rewriter.types.trace(call.operands, "JSON", "::JSON") if name == "::JSON"]
+    is_binary = any(one.get("type_name") == "JSON" and one.get("query_location_length") == 5 for one in walk(inputs))
+    return r"if(contains($0, '\'), json($1)::VARCHAR, $0)" if is_binary else None
+
+
 def _convert_row(call: Call) -> str:
     tokens = pairwise(tokenize(call.rewriter.types.find(call.operands[0])))
     names = [one.text for before, one in tokens if one.depth == 1 and before.text in "(,"]
     keys = [quote_literal(re.sub('"("?)', r"\1", one.removeprefix('"'))) for one in names]
     pairs = [(f"'f{at}'", at) if call.types[0] == "TUPLE" else (one, one) for at, one in enumerate(keys, 1)]
-    members = ", ".join(f"{key}, again(to_json(struct_extract($1, {member})))" for key, member in pairs)
+    columns = [one for _, source in call.draft.binding.whole_rows for one in source.columns.values()]
+    casts = {quote_literal(one.name): "::JSON" * _is_document(one) for one in sorted(columns, key=_is_document)[::-1]}
+    members = ", ".join(f"{key}, again(to_json(struct_extract($1, {at}){casts.get(key, '')}))" for key, at in pairs)
     return f"CASE WHEN $1 IS NOT NULL THEN json_object({members}) END"
 
 
@@ -267,13 +293,14 @@ _TIME_RULES: Final[tuple[Rule, ...]] = (
     Rule("date_trunc", r"\S+ DATE", "again(date_trunc($1, $2::TIMESTAMPTZ))"),
     Rule("date_trunc", 2, _truncate_era),
     Rule("date_trunc", 3, with_constant(1, _truncate_in_zone), BOTH),
+    Rule("quantile_cont", 1, _check_percentile),
     Rule("sum", "INTERVAL", _sum_intervals),
     Rule("generate_series", r"DATE (DATE|UNKNOWN) \S+", "generate_series($1::TIMESTAMPTZ, $2::TIMESTAMPTZ, $3)"),
     Rule("make_date", 3, "make_date($1 + ($1 < 0)::INT, $2, $3)"),
     Rule("statement_timestamp", 0, "now()", BOTH),
 )  # fmt: skip
 _ARRAY_RULES: Final[tuple[Rule, ...]] = (
-    Rule("ARRAY_EXTRACT ARRAY_SLICE", "JSON .*", reject("JSON has no subscripts here. Use -> or ->>.")),
+    Rule("ARRAY_EXTRACT ARRAY_SLICE", "JSON .*|VARCHAR UNKNOWN", reject("JSON has no subscripts here. Use -> or ->>.")),
     Rule("ARRAY_EXTRACT ARRAY_SLICE array_to_string", r"\S+\]\[\] .*",
         reject("An array of arrays is not supported here. Use list_extract(), list_slice() or flatten().")),
     Rule("unnest cardinality", r"\S+\]\[\]", lambda call: f"again({call.name}(flatten($1)))"),
@@ -297,6 +324,9 @@ _ARRAY_RULES: Final[tuple[Rule, ...]] = (
 )  # fmt: skip
 _JSON_RULES: Final[tuple[Rule, ...]] = (
     Rule("to_json", r"TIMESTAMP\w*", r"to_json(regexp_replace(replace($1::VARCHAR, ' ', 'T'), '[-+]\d\d$', '\0:00'))"),
+    Rule("to_json array_to_json", r"VARCHAR(\[\])?", _nest_document),
+    Rule("::VARCHAR", "JSON", _print_jsonb),
+    Rule("@> <@", "VARCHAR UNKNOWN", reject("JSON containment is not supported. Use ->> or jsonb_array_elements().")),
     Rule("to_json", "INTERVAL", "to_json(again($1::VARCHAR))"),
     Rule("to_json", "DOUBLE|FLOAT",
         "CASE WHEN isfinite($1) THEN again($1::VARCHAR)::JSON ELSE to_json(again($1::VARCHAR)) END"),

@@ -97,7 +97,8 @@ def _is_untyped(item: Json, types: ExpressionTypes) -> bool:
 
 def _label(column: Column, types: ExpressionTypes) -> Label:
     row_values.reject_row(types.draft, item := column.expression or {})
-    if (kind := types.find_name(column)).endswith("[][]") or kind == "TIMETZ":
+    kind = types.find_name(item if item and types.find(column) == "?" and not types.draft.listings else column)
+    if kind.endswith("[][]") or kind == "TIMETZ":
         raise InvalidQueryError("An array of arrays or a time of day with a zone cannot be returned. Cast it to text.")
     original = column.list_origins()[0].name
     is_numbered = column.star and original and column.name.rpartition("_")[0] == original

@@ -120,3 +120,10 @@ async def test_a_star_starts_with_an_undeclared_field_of_using(tmp_path):
         await one.write(*EVENTS)
         [row], _ = await run(one, "SELECT * FROM t WHERE s = 'b'")
         assert (await run(one, "SELECT * FROM t JOIN (VALUES (1, 9)) v(m, extra) USING (extra)"))[0] == [(9, *row, 1)]
+
+
+async def test_a_nested_field_is_not_encoded_twice(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.write((0, {"doc": {"a": 1}}))
+        rows, _ = await run(one, "SELECT jsonb_agg(doc), json_agg(u) FROM (SELECT doc FROM t) u")
+        assert rows == [('[{"a":1}]', '[{"doc":{"a":1}}]')]

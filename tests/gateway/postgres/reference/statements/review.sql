@@ -52,3 +52,14 @@ SELECT id / 2, m FROM (SELECT * FROM t JOIN (VALUES (1, 3)) v(m, n) USING (n)) u
 SELECT * FROM (SELECT 1 a, 2 b) x NATURAL JOIN (SELECT 2 b) y -- rejected
 SELECT count(*) FROM generate_series(1, 200) WHERE floor(random() * 2) IN (0, 1)
 SELECT count(CASE floor(random() * 2) WHEN 0 THEN 1 WHEN 1 THEN 1 END) FROM generate_series(1, 200) -- rejected
+SELECT count(*) OVER (ORDER BY _ts RANGE BETWEEN '1 day' PRECEDING AND '2 hours' FOLLOWING) FROM t ORDER BY id
+SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY _ts - '2026-01-01') FROM t -- rejected
+SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY extract(epoch FROM _ts - '2026-01-01')), to_char(min(_ts), 'OF') FROM t
+-- JSON in FROM and as text
+SELECT id, e FROM t, jsonb_array_elements_text(doc::jsonb->'l') e ORDER BY 1, 2
+SELECT id, e.value FROM t LEFT JOIN LATERAL json_array_elements(doc::json->'l') e ON true ORDER BY 1, e.value::text
+SELECT (e->>'q')::int / 2, i FROM jsonb_array_elements('[{"q": 5}, null]') WITH ORDINALITY u(e, i)
+SELECT value FROM jsonb_array_elements('[1, null]')
+SELECT id, key, value FROM t, jsonb_each(doc::jsonb) ORDER BY 1, 2
+SELECT '"\u00e9"'::jsonb::text, '"\u00e9"'::json::text
+SELECT to_json(u) FROM t LEFT JOIN (SELECT n, _ts FROM t) u ON u.n = t.id ORDER BY id, u._ts
