@@ -66,3 +66,5 @@ SELECT coalesce(n, 0.5)::text FROM t -- rejected
 SELECT count(b.*), count(t.*), 1 AS a, 2 AS "A" FROM t LEFT JOIN (SELECT n, x FROM t) b ON coalesce(b.n, 1) = id
 SELECT count(b.*) AS c, count(b.*) / 2 AS h FROM t LEFT JOIN (SELECT n FROM t) b ON coalesce(b.n, 1) = id
 SELECT round(2.567, id::int), round(n, -1) FROM t ORDER BY id
+-- Means of money often end in half a cent.
+SELECT sum(a * g), sum(b * g), sum(q * g), sum(r * g), bool_and(e) FROM (SELECT g, round(avg((c::float8 / 100)::numeric), 2) a, round(avg(c / 100.0), 2) b, (sum(c / 100.0) / count(*))::numeric(9, 2) q, round(avg(c) / 100, 2) r, sum(c / 100.0) = sum(c * 0.01) e FROM (SELECT i / 2 AS g, i::bigint * i * 7919 % 100003 - 9000 AS c FROM generate_series(0, 3999) i) o GROUP BY g) m
