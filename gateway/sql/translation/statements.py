@@ -8,11 +8,23 @@ from store.errors import InvalidQueryError
 from ..bindings import Column
 from ..constant_times import get_arguments
 from ..draft import Draft
-from ..expressions import get_string, keeps_rows, list_sort_keys, make_cast, wrap
+from ..error_hints import OWN_ERROR_MARK
+from ..expressions import (
+    NULL,
+    get_function,
+    get_string,
+    keeps_rows,
+    list_sort_keys,
+    make_call,
+    make_case,
+    make_cast,
+    make_string,
+    wrap,
+)
 from ..postgres.result_names import TYPE_NAMES, name_results
 from ..postgres.types import TYPES
 from ..result_schema import Label
-from ..syntax_tree import Json, get_nodes, walk
+from ..syntax_tree import Json, get_node, get_nodes, walk
 from . import format_rules, function_rules, numbers, pattern_rules, row_values, zone_rules
 from .expression_types import ExpressionTypes
 from .parameters import add_inference
@@ -53,7 +65,18 @@ def translate_expressions(draft: Draft) -> bool:
         draft.labels = [_label(one, rewriter.types) for one in draft.binding.queries[0].columns]
     if is_changed:
         copy_repeats(draft.tree)
+        if any(one.get("class") == "WINDOW" for one in walk(draft.tree)):
+            _replace_error_calls(draft.tree)
     return is_changed
+
+
+def _replace_error_calls(tree: Json) -> None:
+    """Make the rules' checks fail through a cast, because a window's keys must not be volatile, which `error` is."""
+    for check in [one for node in walk(tree) for one in get_nodes(node, "case_checks")]:
+        if get_function(call := get_node(check, "then_expr")) == "error" and "query_location" not in call:
+            text = make_call("concat", make_string(OWN_ERROR_MARK), *get_arguments(call), make_string(OWN_ERROR_MARK))
+            failure = make_cast(make_case(get_node(check, "when_expr"), text, {**NULL}), "BOOLEAN")
+            check.update(when_expr=failure, then_expr={**NULL})
 
 
 def _reject_json_keys(types: ExpressionTypes) -> None:

@@ -63,3 +63,12 @@ SELECT value FROM jsonb_array_elements('[1, null]')
 SELECT id, key, value FROM t, jsonb_each(doc::jsonb) ORDER BY 1, 2
 SELECT '"\u00e9"'::jsonb::text, '"\u00e9"'::json::text
 SELECT to_json(u) FROM t LEFT JOIN (SELECT n, _ts FROM t) u ON u.n = t.id ORDER BY id, u._ts
+-- DuckDB allows no volatile function in the order of a window, and takes `error` for one.
+SELECT rank() OVER (ORDER BY extract(hour FROM _ts)::int), rank() OVER (ORDER BY sqrt(id) DESC) FROM t ORDER BY id
+SELECT count(*) OVER (PARTITION BY extract(month FROM _ts)::int), lag(id) OVER (ORDER BY ln(id)) FROM t ORDER BY id
+SELECT extract(month FROM _ts)::int, sum(count(*)) OVER (ORDER BY extract(month FROM _ts)::int) FROM t GROUP BY 1 ORDER BY 1
+SELECT tag, rank() OVER (ORDER BY sum((doc::json -> 'l' ->> 1)::numeric) DESC, avg(n)::int) FROM t GROUP BY 1 ORDER BY 1
+SELECT sum(id) OVER (ORDER BY extract(epoch FROM _ts) RANGE 3600 PRECEDING) FROM t ORDER BY id
+SELECT rank() OVER (ORDER BY sqrt(n)) FROM t
+SELECT rank() OVER (ORDER BY (s || ' ')::char) FROM t -- rejected
+SELECT id::smallint, sqrt(id), substr(s, 1, id::int), row_number() OVER (PARTITION BY split_part(s, ' ', id::int) ORDER BY id) FROM t ORDER BY 1
