@@ -5,25 +5,21 @@ accepted by name, so whatever a later DuckDB adds is rejected.
 """
 
 from collections.abc import Sequence
-from datetime import UTC
 from itertools import pairwise
 from typing import Final, NamedTuple, cast
 
 from sharding.api.materialized import QueryKind, StepQuery, TimeGrid
 from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
-from store.model.time_zones import DAY_MS, find_transitions
 
 from ..sql.bindings import Relation
 from ..sql.draft import Draft
-from ..sql.expressions import get_function, get_integer, has_star, is_aggregate, make_reference
+from ..sql.expressions import get_integer, has_star, is_aggregate, make_reference
 from ..sql.lexer import tokenize
 from ..sql.match_recognize_parser import MatchClause
-from ..sql.pushdown.binding import bind_window
 from ..sql.pushdown.constants import Constants
 from ..sql.pushdown.inputs import STAR_FIELDS
-from ..sql.pushdown.plans import NotPushableError, Scope, SelectItem, WindowWidth, find_column
-from ..sql.pushdown.windows import START_FUNCTIONS, find_window
+from ..sql.pushdown.plans import Scope, SelectItem, find_column
 from ..sql.statement import Statement
 from ..sql.syntax_tree import (
     Json,
@@ -34,12 +30,12 @@ from ..sql.syntax_tree import (
     get_path,
     get_root,
     get_text,
-    to_canonical_json,
     walk,
 )
 from ..sql.tables import TopicColumn
 from .errors import UnsupportedQueryError
 from .step_sql import ORDER_COLUMNS, PREFERENCE, RANGE, RESERVED_PREFIX
+from .windows import find_grid
 
 PATTERN_TABLE: Final = f"{RESERVED_PREFIX}matches"
 STORED_BUILT_INS: Final = ("_ts", "_key")
@@ -60,11 +56,9 @@ _SELECT_FIELDS: Final = _LOCATION_FIELDS | {
     "aggregate_handling", "cte_map", "from_table", "group_expressions", "group_sets", "having", "modifiers",
     "select_list", "where_clause",
 }  # fmt: skip
-_ZONE_YEARS: Final = range(1990, 2040)
 _OTHER_TIMES: Final = "a row would depend on events of other times"
 _IN_READER: Final = "Put it in the queries that read the materialized view."
 _CHAIN: Final = "Build one materialized view on another, or chain operators in a cep app (docs/cep/operators.md)."
-_WINDOW_EXAMPLE: Final = "SELECT time_bucket(INTERVAL 1 minute, _ts) AS began, ... GROUP BY began"
 _UNSUPPORTED: Final = {
     "JOIN": ("a join", _OTHER_TIMES, "Use a join in a cep app (docs/cep/operators.md). `unnest` works in SELECT."),
     "SET_OPERATION_NODE": (
@@ -226,7 +220,7 @@ def _classify(
     if groups or "having" in select or any(map(is_aggregate, walk(select))):
         if modifiers:
             raise UnsupportedQueryError("DISTINCT with GROUP BY", "it does one of these at a time", _CHAIN)
-        return QueryKind.WINDOW, *_find_grid([_resolve(one, scope) for one in groups], items, scope, constants)
+        return QueryKind.WINDOW, *find_grid([_resolve(one, scope) for one in groups], items, scope, constants)
     targets = (_resolve(one, scope) for each in modifiers for one in get_nodes(each, "distinct_on_targets"))
     if modifiers and not any(_is_column(one, "_ts", scope) for one in targets):
         raise UnsupportedQueryError(
@@ -243,53 +237,6 @@ def _resolve(expression: Json, scope: Scope) -> Json:
     """Replace a position or an alias by its expression."""
     result = scope.binding.results.get(id(expression))
     return expression if result is None else scope.binding.get_expression(result)
-
-
-def _find_grid(
-    groups: Sequence[Json], items: Sequence[SelectItem], scope: Scope, constants: Constants
-) -> tuple[str, TimeGrid]:
-    windows = {
-        to_canonical_json(one): window
-        for one in groups
-        if get_function(one) in START_FUNCTIONS and (window := find_window(one, scope)) is not None
-    }
-    name = next((one.name for one in items if to_canonical_json(one.expression) in windows), None)
-    for number, (alias, expression) in enumerate(() if windows else items, 1):
-        if (
-            get_function(expression) in START_FUNCTIONS
-            and find_window(expression, scope)
-            and any(fold_name(alias) == fold_name(one.name) for one in scope.columns)
-        ):
-            raise InvalidQueryError(
-                f"In GROUP BY, {alias!r} means the source's column of that name, and not the window. Write GROUP BY"
-                f" ALL, or use the window's position, {number}."
-            )
-    if name is None or len(windows) > 1:
-        raise InvalidQueryError(
-            "A materialized view with aggregates must select and group by exactly one time_bucket, date_bin or"
-            f" date_trunc of _ts, because other groups never become final: {_WINDOW_EXAMPLE}."
-            " For sessions and sliding windows, use a cep app (docs/cep/windows.md)."
-        )
-    (window,) = windows.values()
-    is_shifted = False
-    if (
-        window.is_local
-        and (zone := constants.inputs.zone) is not UTC
-        and isinstance(width := window.width, WindowWidth)
-    ):
-        offsets_ms = (one for year in _ZONE_YEARS for _, one in find_transitions(zone, year))
-        is_shifted = any(one % (width.ms or DAY_MS) for one in offsets_ms)
-    if is_shifted or window.zone.upper() not in {"", "UTC"}:
-        advice = "Store hours or quarter hours with time_bucket, and combine them to local days when you query."
-        raise UnsupportedQueryError("a time zone", "its windows are in UTC", advice)
-    try:
-        bound = bind_window(window._replace(zone="", is_local=False), constants)
-    except NotPushableError:
-        raise InvalidQueryError(
-            "The window of a materialized view needs a literal width in whole milliseconds, with an optional literal"
-            f" TIMESTAMPTZ as its origin, or a number of months that divides 360: {_WINDOW_EXAMPLE}"
-        ) from None
-    return name, TimeGrid(bound.get("every_ms", 1), bound.get("origin_ms", 0), bound.get("every_months", 0))
 
 
 def _is_column(expression: Json, stored: str, scope: Scope) -> bool:

@@ -81,7 +81,7 @@ class MaterializedViews:
     async def _replace(
         self, view: Topic, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
     ) -> None:
-        from .definitions import make_replacement
+        from .replacements import make_replacement
 
         admin, before = self._node.topic_admin, self._node.materialized.list_definitions()[view.name]
         self._authorize(requester, view.name, Operation.ALTER, Operation.WRITE)
@@ -109,7 +109,8 @@ class MaterializedViews:
     async def _define(
         self, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None, delay_ms: int = 0
     ) -> tuple[ViewDefinition, Schema]:
-        from .definitions import build_definition, check_windows  # imports Arrow
+        from .definitions import build_definition  # imports Arrow
+        from .replacements import check_windows
 
         delay_ms = _parse_delay_ms(statement.settings.get(DELAY, str(delay_ms)))
         with reject_deep_statements():
