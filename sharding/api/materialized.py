@@ -48,6 +48,15 @@ class StepQuery(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     lookback_ms: int = 0
 
 
+class Lookup(msgspec.Struct, array_like=True, frozen=True):
+    """A topic whose `__latest` a query joins. Its records below `first_offsets` were gone before the definition."""
+
+    name: str
+    topic_id: bytes = b""
+    pins: dict[str, str] = {}
+    first_offsets: tuple[int, ...] = ()
+
+
 class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """The catalog's record of a materialized view. `text` is its SELECT as the owner wrote it.
 
@@ -58,6 +67,9 @@ class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
 
     `suspension` says why no step may run until the definition is replaced. `offsets_epoch` changes whenever the
     source's offsets may have come to mean other records.
+
+    `lookups` need data format 9. `lookup_sources` names all topics whose values may have reached the rows through a
+    lookup, also in earlier versions and in other materialized views.
     """
 
     text: str
@@ -75,6 +87,13 @@ class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
     indirect_sources: tuple[str, ...] = ()
     has_derived_keys: bool = False
     expired_ms: int = TIMESTAMP_MS_MIN
+    lookups: tuple[Lookup, ...] = ()
+    lookup_sources: tuple[str, ...] = ()
+
+    @property
+    def topics(self) -> tuple[str, ...]:
+        """The topics that the query reads."""
+        return self.source, *(one.name for one in self.lookups)
 
 
 class Tally(msgspec.Struct, array_like=True, frozen=True):
@@ -97,6 +116,8 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     were computed under earlier offsets, or by a deduplication with another `query_checksum`, so an event of that time
     may repeat one that they have. `is_blocked` lets every replica warn its queries, and so does `is_catching_up`, which
     lasts from the creation or the end of a blockage until no step is due.
+
+    `lookup_floors` has, for each lookup of the definition `lookup_version`, offsets below which it has no current row.
     """
 
     complete_before_ms: int = TIMESTAMP_MS_MIN
@@ -114,6 +135,8 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     is_blocked: bool = False
     query_checksum: int = 0
     is_catching_up: bool = True
+    lookup_version: int = 0
+    lookup_floors: tuple[tuple[int, ...], ...] = ()
 
     @property
     def has_started(self) -> bool:
