@@ -36,6 +36,16 @@ _ARROW_TYPES: Final = {
 _TIME_RANGES: Final = {"us": range(FIRST_MS * 1_000, END_MS * 1_000), "ns": range(2 - (1 << 63), (1 << 63) - 1)}
 
 
+class ConvertedRows(NamedTuple):
+    times: list[int]
+    keys: list[bytes | None] | None
+    columns: "dict[str, pa.Array[Any]]"
+    non_finite_count: int
+
+    def encode_values(self) -> list[bytes | None]:
+        return encode_objects(self.columns, _encode_values)
+
+
 class EncodedRows(NamedTuple):
     batches: Sequence[memoryview] = ()
     non_finite_count: int = 0
@@ -86,8 +96,8 @@ def _find_attribute_type(kind: pa.DataType) -> AttributeType | None:
     return AttributeType.BOOLEAN if types.is_boolean(kind) else None
 
 
-def encode_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Schema, bytes_max: int) -> EncodedRows:
-    """Sort the rows of a time range, and encode them in batches of `bytes_max`. Blocks. Raises: InvalidQueryError."""
+def convert_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Schema) -> ConvertedRows:
+    """Sort the rows of a time range, and give them the view's types. Blocks. Raises: InvalidQueryError."""
     order = [query.time_column, *(one for one in ORDER_COLUMNS if one in table.schema.names)]
     # Arrow would read a name that begins with a dot as a path.
     keys = table.select(order).rename_columns([*map(str, range(len(order)))])
@@ -99,7 +109,13 @@ def encode_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Sche
     doubles = (one for one in columns.values() if one.type == pa.float64())
     non_finite_count = sum(pc.is_finite(one).false_count for one in doubles)
     record_keys = table["_key"].cast(pa.large_binary()).to_pylist() if "_key" in query.columns else None
-    records = RecordColumns(encode_objects(columns, _encode_values), record_keys, times)
+    return ConvertedRows(times, record_keys, columns, non_finite_count)
+
+
+def encode_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Schema, bytes_max: int) -> EncodedRows:
+    """Sort the rows of a time range, and encode them in batches of `bytes_max`. Blocks. Raises: InvalidQueryError."""
+    rows = convert_rows(table, span, query, schema)
+    records, non_finite_count = RecordColumns(rows.encode_values(), rows.keys, rows.times), rows.non_finite_count
     built = build_batches(records, {0: range(len(records))}, 0, bytes_max)
     for _, error in built.rejected:
         raise InvalidQueryError(str(error))

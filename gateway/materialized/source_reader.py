@@ -33,6 +33,8 @@ class SourceReader:
     def __init__(self, stream: StreamApi, query: StepQuery) -> None:
         self._stream = stream
         self._query = query
+        self.deleted_count = 0
+        """The number of records that clients had deleted at the last `read_ends`."""
 
     def read_token(self, meta: ResultMetadata) -> AsOfToken:
         """Return the token of a result that has exactly the events below its offsets. Raises: StaleSnapshotError."""
@@ -50,6 +52,7 @@ class SourceReader:
             TimeRange(first_ms=TIMESTAMP_MS_MAX), finality=Finality.NO_ATTRIBUTES
         )
         with _use(snapshot):
+            self.deleted_count = sum(snapshot.deleted_ends)
             return self.read_token(snapshot.meta())
 
     async def find_stragglers(

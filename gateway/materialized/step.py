@@ -13,7 +13,6 @@ from contextlib import aclosing, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
-from zlib import crc32
 
 import anyio.to_thread
 import pyarrow as pa
@@ -38,6 +37,7 @@ from ..sql.errors import SqlEndedError
 from ..sql.service import SqlService
 from .errors import BlockedError, StaleSnapshotError
 from .pins import find_source_change
+from .range_sets import merge_ranges
 from .rows import encode_rows
 from .source_reader import INLINE_EVENTS_MAX, SourceReader, covers_offsets
 from .step_planner import (
@@ -49,7 +49,7 @@ from .step_planner import (
     find_usable_range,
     inherit_missed,
 )
-from .step_sql import FIRST_MS, format_range_query, format_straggler_query, read_zone
+from .step_sql import FIRST_MS, compute_checksum, format_range_query, format_straggler_query, read_zone
 from .time_grids import find_window_end, round_down
 
 STEP_BYTES_MAX: Final = 16 << 20
@@ -114,6 +114,7 @@ class Step:
         self._definition = context.definition
         self._query = context.definition.query
         self._store = context.node.materialized
+        self._checksum = compute_checksum(context.definition)
         self._view = view
         self._source = source.topic
         self._reader = SourceReader(source, self._query)
@@ -178,11 +179,6 @@ class Step:
     def _is_aggregated(self) -> bool:
         """Whether rows would be wrong without some of their events, instead of only missing."""
         return self._query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}
-
-    @property
-    def _checksum(self) -> int:
-        is_needed = self._query.kind is QueryKind.DEDUPLICATION
-        return crc32(f"{self._query.template}{sorted(self._definition.pins.items())}".encode()) if is_needed else 0
 
     async def _record_losses(self, upstream: ViewPosition | None) -> None:
         """Record the rows that the source can no longer supply. What had expired before the creation is no gap."""
@@ -262,6 +258,8 @@ class Step:
         if stragglers.event_count:
             budget.fit_stragglers(stragglers.event_count, sum(map(len, self._batches)))
         self._batches += later
+        if ranges := stragglers.missed_ranges:
+            self.position = replace(self.position, missed_ranges=merge_ranges(self.position.list_missed() + ranges))
         missed = self.position.missed.add(*astuple(stragglers.missed))
         self.position = replace(self.position, offsets=stragglers.offsets, missed=missed)
         return True
@@ -369,6 +367,9 @@ class Step:
         self._check_allowed()
         if self._store.get_expired_ms(definition.source_id) != self._expired_ms:
             raise StaleSnapshotError("Retention removed events of the source during the step.")
+        if (count := self._reader.deleted_count) != self.position.deleted_count:
+            before_ms = self._before.complete_before_ms
+            self.position = replace(self.position, deleted_count=count, deleted_before_ms=before_ms)
         self.position = replace(
             self.position,
             source_id=definition.source_id,

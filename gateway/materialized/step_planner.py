@@ -11,10 +11,11 @@ from typing import Final, NamedTuple
 import numpy as np
 from msgspec.structs import astuple, replace
 
-from sharding.api.materialized import QueryKind, StepQuery, Tally, ViewDefinition, ViewPosition
+from sharding.api.materialized import QueryKind, Ranges, StepQuery, Tally, ViewDefinition, ViewPosition
 from store.model.blocks import Block, Int64Array
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
+from .range_sets import RANGES_MAX, cover_windows, merge_ranges
 from .step_sql import END_MS, FIRST_MS
 from .time_grids import find_window_end, round_down
 
@@ -37,6 +38,7 @@ class Stragglers(NamedTuple):
     spans: Sequence[TimeRange] = ()
     event_count: int = 0
     is_complete: bool = True
+    missed_ranges: Ranges = ()
 
 
 @dataclass(slots=True)
@@ -143,11 +145,14 @@ def select_stragglers(
     """
     firsts, ends = offsets
     bounds, missed, kept = np.array([*ends, 0], np.int64), Tally(), np.zeros((3, 0), np.int64)
+    ranges: Ranges = ()
     for block in blocks:
         events = np.stack([block.timestamps, block.offsets, block.partitions])
         events = events[:, block.offsets < bounds.take(block.partitions, mode="clip")]
         if query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}:
             missed = _add_missed(missed, query, events[0])
+            clusters = _find_clusters(events[0], RANGES_MAX, query.grid.width_ms)
+            ranges = merge_ranges(ranges + cover_windows(query.grid, ((one.first_ms, one.end_ms) for one in clusters)))
         elif (kept := np.concatenate([kept, events], axis=1)).shape[1] > count_max:
             kept = kept[:, np.lexsort(kept[1:])]
             _, offset, partition = kept[:, count_max].tolist()
@@ -155,7 +160,7 @@ def select_stragglers(
     times = np.sort(kept[0])
     missed, times = _add_missed(missed, query, times[times < intact_ms]), times[times >= intact_ms]
     reached = tuple(max(int(bounds[at]), firsts[at] if at < len(firsts) else 0) for at in range(len(ends)))
-    return Stragglers(reached, missed, _find_clusters(times), len(times), is_complete=reached == tuple(ends))
+    return Stragglers(reached, missed, _find_clusters(times), len(times), reached == tuple(ends), ranges)
 
 
 def _add_missed(missed: Tally, query: StepQuery, times: Int64Array) -> Tally:
@@ -165,10 +170,10 @@ def _add_missed(missed: Tally, query: StepQuery, times: Int64Array) -> Tally:
     return missed.add(len(times), first_ms, max(int(times.max()), first_ms) + 1 + query.lookback_ms)
 
 
-def _find_clusters(times: Int64Array) -> list[TimeRange]:
+def _find_clusters(times: Int64Array, count_max: int = CLUSTERS_MAX, gap_ms: int = CLUSTER_GAP_MS) -> list[TimeRange]:
     """Cover sorted times with a few ranges, so that one very old straggler does not make a step read all history."""
     clamped = np.maximum(times, FIRST_MS - 1)
     gaps = np.diff(clamped)
-    widest = np.sort(np.argsort(gaps)[1 - CLUSTERS_MAX :])
-    parts = np.split(times, widest[gaps[widest] > CLUSTER_GAP_MS] + 1)
+    widest = np.sort(np.argsort(gaps)[1 - count_max :])
+    parts = np.split(times, widest[gaps[widest] > gap_ms] + 1)
     return [TimeRange(first_ms=int(one[0]), end_ms=int(one[-1]) + 1) for one in parts if len(one)]

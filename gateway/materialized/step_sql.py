@@ -7,8 +7,9 @@ import re
 from collections.abc import Sequence
 from datetime import UTC, tzinfo
 from typing import Final
+from zlib import crc32
 
-from sharding.api.materialized import ZONE_PREFIX, QueryKind, StepQuery
+from sharding.api.materialized import ZONE_PREFIX, QueryKind, StepQuery, ViewDefinition
 from store.model.events import TimeRange
 from store.model.timestamps import format_timestamp_ms
 
@@ -31,6 +32,11 @@ END_MS: Final = 253_402_214_400_000
 
 def read_zone(query: StepQuery) -> tzinfo:
     return parse_zone(found[1], is_setting=True) if (found := re.match(f"{ZONE_PREFIX}(.+)", query.template)) else UTC
+
+
+def compute_checksum(definition: ViewDefinition) -> int:
+    is_needed = definition.query.kind is QueryKind.DEDUPLICATION
+    return crc32(f"{definition.query.template}{sorted(definition.pins.items())}".encode()) if is_needed else 0
 
 
 def format_range_query(query: StepQuery, span: TimeRange) -> str:

@@ -15,6 +15,8 @@ MATERIALIZED_MIN_FORMAT: Final = 8
 ZONE_PREFIX: Final = "-- timesplit_step_zone "
 """Precedes the session's `TimeZone` in the first line of a template that was defined outside UTC."""
 ZONE_MIN_FORMAT: Final = 9
+Ranges = tuple[tuple[int, int], ...]
+"""Sorted and disjoint half-open time ranges."""
 
 
 class QueryKind(StrEnum):
@@ -137,6 +139,14 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     is_catching_up: bool = True
     lookup_version: int = 0
     lookup_floors: tuple[tuple[int, ...], ...] = ()
+    missed_ranges: Ranges = ()
+    deleted_count: int = 0
+    deleted_before_ms: int = TIMESTAMP_MS_MIN
+    """Clients had deleted `deleted_count` of the source's records, all before the rows from this time on were read."""
+
+    def list_missed(self) -> Ranges:
+        """Return ranges that cover the missed events. Before data format 9, only their extremes are known."""
+        return self.missed_ranges or (((self.missed.first_ms, self.missed.end_ms),) if self.missed.count else ())
 
     @property
     def has_started(self) -> bool:
@@ -152,6 +162,8 @@ class ViewStatus(msgspec.Struct, array_like=True, frozen=True):
     position: ViewPosition
     error: str = ""
     lag_ms: int | None = None
+    end_offset: int | None = None
+    """The rows of the position are exactly those below this offset. It needs data format 9."""
 
 
 class StepWriter(Protocol):

@@ -6,10 +6,13 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from msgspec.structs import replace
+
+from store.model.events import TIMESTAMP_MS_MIN
 from store.records.batches import time_bounds, validate_batch
 from store.runs.manifest import SplitManifest
 
-from ..api.materialized import ViewDefinition, ViewPosition, ViewStatus
+from ..api.materialized import ZONE_MIN_FORMAT, ViewDefinition, ViewPosition, ViewStatus
 from ..cluster.catalog_commands import ReplaceViewDefinition
 from ..cluster.metadata_changes import MetadataChanges
 from ..cluster.shard_access import ShardAccess
@@ -67,7 +70,8 @@ class MaterializedViewStore:
         await wait_for_barrier(shard)
         if not shard.is_leader:
             raise NotLeaderError(is_rejected=True)
-        return self._make_status(topic_id.bytes, chain.view_position)
+        end_offset = chain.newest.committed_offset if self._access.may_use(ZONE_MIN_FORMAT) else None
+        return replace(self._make_status(topic_id.bytes, chain.view_position), end_offset=end_offset)
 
     def _get_version(self, topic_id: bytes) -> int:
         definition = _find_definition(self._access, topic_id)
@@ -144,6 +148,8 @@ class ShardStepWriter:
             raise ChangedMeanwhileError("The materialized view had an erasure or another change during the step.")
         if not chain.newest.is_admitting:
             raise HandingOverError("The materialized view is between two splits.")
+        if not self._access.may_use(ZONE_MIN_FORMAT):
+            position = replace(position, missed_ranges=(), deleted_count=0, deleted_before_ms=TIMESTAMP_MS_MIN)
         headers = [validate_batch(one) for one in batches]
         times = [time_bounds(one, header, len(one)) for one, header in zip(batches, headers, strict=True)]
         if batches and shard.is_clock_due(now_ms):
