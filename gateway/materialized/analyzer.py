@@ -12,7 +12,7 @@ from sharding.api.materialized import QueryKind, StepQuery, TimeGrid
 from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
 
-from ..sql.bindings import Relation
+from ..sql.bindings import Relation, Source
 from ..sql.draft import Draft
 from ..sql.expressions import get_integer, has_star, is_aggregate, make_reference
 from ..sql.lexer import tokenize
@@ -27,12 +27,13 @@ from ..sql.syntax_tree import (
     get_bare_name,
     get_node,
     get_nodes,
-    get_path,
     get_root,
     get_text,
     walk,
 )
+from ..sql.table_names import LATEST_SUFFIX
 from ..sql.tables import TopicColumn
+from . import joins
 from .errors import UnsupportedQueryError
 from .step_sql import ORDER_COLUMNS, PREFERENCE, RANGE, RESERVED_PREFIX
 from .windows import find_grid
@@ -60,7 +61,6 @@ _OTHER_TIMES: Final = "a row would depend on events of other times"
 _IN_READER: Final = "Put it in the queries that read the materialized view."
 _CHAIN: Final = "Build one materialized view on another, or chain operators in a cep app (docs/cep/operators.md)."
 _UNSUPPORTED: Final = {
-    "JOIN": ("a join", _OTHER_TIMES, "Use a join in a cep app (docs/cep/operators.md). `unnest` works in SELECT."),
     "SET_OPERATION_NODE": (
         "UNION, INTERSECT or EXCEPT",
         "it reads one source once",
@@ -85,33 +85,34 @@ class RewrittenQuery(NamedTuple):
     query: StepQuery
     names: frozenset[str]
     json_columns: frozenset[str]
+    lookups: dict[str, frozenset[str]]
+    """The names that may mean columns of each lookup table, by its topic."""
 
 
 def check_form(statement: Statement, text: str) -> None:
-    """Reject all but one SELECT of one table. Raises: InvalidQueryError."""
+    """Reject all but one SELECT of one topic and its lookup tables. Raises: InvalidQueryError."""
     select = get_root(statement.tree)
     if RESERVED_PREFIX in text.lower():
         raise InvalidQueryError(f"The query of a materialized view must not contain {RESERVED_PREFIX!r}.")
     if get_node(select, "cte_map"):
         raise UnsupportedQueryError("WITH", "it reads one source once", _CHAIN)
-    table, modifiers = get_node(select, "from_table"), get_nodes(select, "modifiers")
-    kinds = [get_text(one, "type") for one in (select, table, *modifiers)]
+    tables, modifiers = joins.list_tables(get_node(select, "from_table")), get_nodes(select, "modifiers")
+    kinds = [get_text(one, "type") for one in (select, *modifiers, *tables)]
     for kind in (*kinds, *(get_text(one, "class") for one in walk(select))):
         if kind in _UNSUPPORTED:
             raise UnsupportedQueryError(*_UNSUPPORTED[kind])
-    if "sample" in select or "sample" in table:
+    joins.check_tables(tables, statement)
+    if any("sample" in one for one in (select, *tables)):
         raise UnsupportedQueryError("sampling", "its rows would depend on chance", "Filter by hash(_key) instead.")
     if len(cast("list[object]", select.get("group_sets") or [])) > 1:
         raise UnsupportedQueryError("ROLLUP, CUBE or GROUPING SETS", _OTHER_TIMES, _IN_READER)
-    is_plain = kinds[:2] == ["SELECT_NODE", "BASE_TABLE"] and kinds[2:] in ([], ["DISTINCT_MODIFIER"])
-    if statement.explain_prefix or not (is_plain and select.keys() <= _SELECT_FIELDS and table.keys() <= _TABLE_FIELDS):
+    is_plain = kinds[: -len(tables)] in (["SELECT_NODE"], ["SELECT_NODE", "DISTINCT_MODIFIER"])
+    is_plain &= all(one.get("type") == "BASE_TABLE" and one.keys() <= _TABLE_FIELDS for one in tables)
+    if statement.explain_prefix or not (is_plain and select.keys() <= _SELECT_FIELDS):
         raise InvalidQueryError(
-            "The query of a materialized view must be SELECT ... FROM topic, with only WHERE, GROUP BY, HAVING,"
+            "The query of a materialized view must be SELECT ... FROM topic, with only JOIN, WHERE, GROUP BY, HAVING,"
             " DISTINCT ON or MATCH_RECOGNIZE. For anything else, use a cep app (docs/cep/operators.md)."
         )
-    if statement.latest:
-        advice = "Read the topic itself, or join its table in a cep app (docs/cep/operators.md)."
-        raise UnsupportedQueryError("__latest", "the rows of that table change", advice)
     _check_calls(select, text)
 
 
@@ -129,35 +130,39 @@ def _check_calls(select: Json, text: str) -> None:
 def rewrite_query(source: str, clause: MatchClause | None, draft: Draft, constants: Constants) -> RewrittenQuery:
     """Classify a valid statement that has passed `check_form`, and add the placeholders to its tree, in place."""
     select = get_root(draft.tree)
-    table = get_node(select, "from_table")
     if not (queries := draft.binding.queries):
         raise InvalidQueryError("The query of the materialized view has too many columns. Remove some of its stars.")
-    alias, columns = queries[0].sources[0].alias, queries[0].sources[0].columns.values()
+    stream = joins.find_stream(queries[0], draft.statement)
+    alias, columns = stream.alias, stream.columns.values()
     stored = [one.stored for one in columns if one.stored] if clause is None else _list_pattern_columns(clause)
-    scope = Scope(source, alias, draft.binding, dict(zip(columns, stored, strict=True)))
+    meanings = dict(zip(columns, stored, strict=True))
+    if queries[0].joins:
+        joins.qualify_stars(draft.binding)
+        joins.add_joined_columns(meanings, draft.binding)
+    scope = Scope(source, alias, draft.binding, meanings)
     items = _list_items(queries[0], scope)
     targets = [one for each in get_nodes(select, "modifiers") for one in get_nodes(each, "distinct_on_targets")]
     selects_all = any(one.get("class") == "STAR" for one in get_nodes(select, "select_list"))
     if selects_all and any(map(get_integer, [*targets, *get_nodes(select, "group_expressions")])):
         raise UnsupportedQueryError("positions together with *", "* omits some built-in columns", "Name the columns.")
-    results = select["select_list"] = [one.expression | {"alias": one.name} for one in items]
-    names = _list_names(select, scope)
+    select["select_list"] = [one.expression for one in items]
+    _check_names(select, scope)
+    names, lookups = joins.list_names(stream, draft.binding), dict[str, frozenset[str]]()
+    for table in (one for one in queries[0].sources if one is not stream):
+        topic = draft.statement.tables[table.relation.table]
+        lookups[topic] = joins.list_names(table, draft.binding).union(lookups.get(topic, ()))
+        _rename_table(table, topic + LATEST_SUFFIX)
+    select["select_list"] = [one.expression | {"alias": one.name} for one in items]
     kind, time_column, grid = _classify(select, items, scope, constants)
     if clause is not None and kind is not QueryKind.ROW:
         raise UnsupportedQueryError("GROUP BY or DISTINCT on a pattern", "it does one of these at a time", _CHAIN)
-    name = source if clause is None else PATTERN_TABLE
-    table.update(table_name=name, qualified_name={"path": [name]}, alias=alias)
-    in_range, where = make_reference(RANGE), get_node(select, "where_clause")
-    both = {"class": "CONJUNCTION", "type": "CONJUNCTION_AND", "children": [in_range, where]}
-    select["where_clause"] = both if where else in_range
-    if clause is None and kind is not QueryKind.WINDOW:
-        results += map(make_reference, ORDER_COLUMNS)
     if kind is QueryKind.DEDUPLICATION:
-        keys = map(make_reference, (PREFERENCE, *ORDER_COLUMNS))
-        orders = [{"type": "ORDER_DEFAULT", "null_order": "ORDER_DEFAULT", "expression": one} for one in keys]
-        get_nodes(select, "modifiers").append({"type": "ORDER_MODIFIER", "orders": orders})
+        joins.check_deduplication(stream, targets, draft.binding)
+    kind = kind if clause is None else QueryKind.PATTERN
+    _rename_table(stream, source if clause is None else PATTERN_TABLE)
+    _add_placeholders(stream, kind, names)
     query = StepQuery(
-        kind=kind if clause is None else QueryKind.PATTERN,
+        kind=kind,
         template="",
         columns=tuple(one.name for one in items),
         time_column=time_column,
@@ -166,8 +171,29 @@ def rewrite_query(source: str, clause: MatchClause | None, draft: Draft, constan
     )
     copied = ((one.name, find_column(one.expression, scope)) for one in items)
     return RewrittenQuery(
-        query, names, frozenset(name for name, one in copied if one and one.kind is AttributeType.JSON)
+        query, names, frozenset(name for name, one in copied if one and one.kind is AttributeType.JSON), lookups
     )
+
+
+def _rename_table(table: Source, name: str) -> None:
+    table.node.update(table_name=name, qualified_name={"path": [name]}, alias=table.alias)
+
+
+def _add_placeholders(stream: Source, kind: QueryKind, names: frozenset[str]) -> None:
+    select, qualifier, preference = stream.reader.node, "", PREFERENCE
+    if stream.reader.joins:
+        joins.nest_stream(stream, names, is_ranked=kind is QueryKind.DEDUPLICATION)
+        qualifier, preference = stream.alias, joins.RANK
+    else:
+        in_range, where = make_reference(RANGE), get_node(select, "where_clause")
+        both = {"class": "CONJUNCTION", "type": "CONJUNCTION_AND", "children": [in_range, where]}
+        select["where_clause"] = both if where else in_range
+    if kind in {QueryKind.ROW, QueryKind.DEDUPLICATION}:
+        get_nodes(select, "select_list").extend(make_reference(one, qualifier) for one in ORDER_COLUMNS)
+    if kind is QueryKind.DEDUPLICATION:
+        keys = (make_reference(one, qualifier) for one in (preference, *ORDER_COLUMNS))
+        orders = [{"type": "ORDER_DEFAULT", "null_order": "ORDER_DEFAULT", "expression": one} for one in keys]
+        get_nodes(select, "modifiers").append({"type": "ORDER_MODIFIER", "orders": orders})
 
 
 def _list_pattern_columns(clause: MatchClause) -> list[TopicColumn]:
@@ -179,7 +205,9 @@ def _list_pattern_columns(clause: MatchClause) -> list[TopicColumn]:
 def _list_items(select: Relation, scope: Scope) -> list[SelectItem]:
     items: list[SelectItem] = []
     stars = [one for one in get_nodes(select.node, "select_list") if one["class"] == "STAR"]
-    if any(not one.keys() <= STAR_FIELDS for one in stars) or (stars and select.sure_count == 0):
+    if any(not one.keys() <= STAR_FIELDS | {"qualified_exclude_list"} for one in stars) or (
+        stars and select.sure_count == 0
+    ):
         raise _make_star_error()
     for number, result in enumerate(select.columns, 1):
         column = find_column(expression := scope.binding.get_expression(result), scope)
@@ -201,14 +229,12 @@ def _list_items(select: Relation, scope: Scope) -> list[SelectItem]:
     return items
 
 
-def _list_names(select: Json, scope: Scope) -> frozenset[str]:
-    """Return every name that is a column of the table, or would become one if the source declared it."""
+def _check_names(select: Json, scope: Scope) -> None:
     if scope.binding.whole_rows or has_star(select):
         raise _make_star_error()
     for node in scope.binding.expressions:
         if (name := get_bare_name(node)) in UNSTABLE_KEYWORDS and find_column(node, scope) is None:
             raise _make_unstable_error(name)
-    return frozenset(fold_name(name) for node in walk(select) for name in get_path(node))
 
 
 def _classify(

@@ -1,5 +1,6 @@
 """Builds the definition of a materialized view from its query."""
 
+from collections.abc import Collection
 from datetime import UTC
 from functools import partial
 from typing import Final
@@ -20,6 +21,8 @@ from ..sql.postgres.dialect import DIALECT, PostgresDialect
 from ..sql.service import AnalyzedStatement, SqlService
 from ..sql.table_names import TableResolver
 from .analyzer import PATTERN_TABLE, check_form, rewrite_query
+from .errors import UnsupportedQueryError
+from .lookups import define_lookup
 from .pattern_rules import check_pattern
 from .pins import pin_names
 from .rows import declare_attributes
@@ -40,13 +43,14 @@ async def build_definition(
     analyzed = await sql.analyze(text, requester, dialect)
     check_form(analyzed.statement, text)
     source = await _find_source(node, sql, analyzed, text, requester)
+    await _check_lookups(node, analyzed, source)
     clause = next(iter(analyzed.clauses.values()), None)
-    if clause is not None or source.schema is None or analyzed.binding.references:
+    if clause is not None or source.schema is None or analyzed.binding.references or analyzed.statement.latest:
         await _check_declared(sql, source, text, requester, dialect)
     assert source.schema is not None, "`_check_declared` rejects a source without a schema."
     pattern = clause and check_pattern(clause, source.name, source.schema)
     change = partial(rewrite_query, source.name, clause)
-    (query, names, json_columns), template = await sql.define(analyzed, change, requester)
+    (query, names, json_columns, lookups), template = await sql.define(analyzed, change, requester)
     if dialect is not None and dialect.zone is not UTC:
         if not await node.topic_admin.supports_view_zones():
             raise InvalidQueryError(
@@ -80,14 +84,34 @@ async def build_definition(
         indirect_sources=tuple(sorted({*indirect})),
         has_derived_keys=upstream is not None and (upstream.has_derived_keys or not upstream.query.keeps_key),
         expired_ms=node.materialized.get_expired_ms(source.topic_id.bytes),
+        lookups=tuple([await define_lookup(node, name, lookups[name]) for name in sorted(lookups)]),
+        lookup_sources=_list_lookup_sources(node, lookups, upstream),
     )
     return definition, schema
+
+
+async def _check_lookups(node: NodeApi, analyzed: AnalyzedStatement, source: Topic) -> None:
+    topics = {analyzed.statement.tables[one] for one in analyzed.statement.latest}
+    if source.name in topics:
+        advice = "Join it in the queries that read the materialized view."
+        raise UnsupportedQueryError("__latest of its own source", "a row would depend on later events", advice)
+    if topics and not await node.topic_admin.supports_view_zones():
+        raise InvalidQueryError(
+            f"A materialized view with a join needs data format {ZONE_MIN_FORMAT}. Finish the upgrade of the cluster."
+        )
+
+
+def _list_lookup_sources(node: NodeApi, lookups: Collection[str], upstream: ViewDefinition | None) -> tuple[str, ...]:
+    names = {*lookups, *(upstream.lookup_sources if upstream else ())}
+    for one in filter(None, map(node.materialized.list_definitions().get, lookups)):
+        names.update(one.topics, one.former_sources, one.indirect_sources, one.lookup_sources)
+    return tuple(sorted(names))
 
 
 async def _find_source(
     node: NodeApi, sql: SqlService, analyzed: AnalyzedStatement, text: str, requester: Requester | None
 ) -> Topic:
-    (name,) = analyzed.statement.tables.values()
+    (name,) = (topic for table, topic in analyzed.statement.tables.items() if table not in analyzed.statement.latest)
     if name in analyzed.clauses and not (name := TableResolver(node, requester).resolve(analyzed.clauses[name].table)):
         await sql.plan(text, (), requester)  # This reports the table without revealing whether it exists.
     if (source := node.topics.find(name or "")) is None or is_compacted(source.configs):

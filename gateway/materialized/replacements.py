@@ -56,13 +56,15 @@ def make_replacement(view: Topic, before: ViewDefinition, after: ViewDefinition,
         )
     former = tuple(sorted({*before.former_sources, before.source} - {after.source}))
     indirect = tuple(sorted({*before.indirect_sources, *after.indirect_sources}))
-    if len(former) + len(indirect) > FORMER_SOURCES_MAX:
+    joined = tuple(sorted({*before.lookup_sources, *after.lookup_sources}))
+    if len(former) + len(indirect) + len(joined) > FORMER_SOURCES_MAX:
         raise InvalidQueryError(f"A materialized view can have rows from at most {FORMER_SOURCES_MAX} earlier sources.")
     return replace(
         after,
         version=before.version + 1,
         former_sources=former,
         indirect_sources=indirect,
+        lookup_sources=joined,
         has_derived_keys=before.has_derived_keys or after.has_derived_keys,
         expired_ms=min(before.expired_ms, after.expired_ms),
         offsets_epoch=before.offsets_epoch,

@@ -118,9 +118,9 @@ class ViewRunner:
             tick = found.tick
 
     def _sample_changes(self, watermark: WatermarkDescription | None) -> object:
-        """Return a value that changes with late events, the ACLs and the source's settings."""
-        node, name = self._context.node, self._context.definition.source
-        return watermark and watermark.late_count, node.access.acl_change_count, node.topics.find(name)
+        """Return a value that changes with late events, the ACLs and the settings of the topics that it reads."""
+        node, names = self._context.node, self._context.definition.topics
+        return watermark and watermark.late_count, node.access.acl_change_count, [*map(node.topics.find, names)]
 
     async def _mark_blocked(self) -> None:
         node = self._context.node

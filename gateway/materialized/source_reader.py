@@ -92,6 +92,16 @@ class SourceReader:
             return await _run(find)
 
 
+async def read_bounds(stream: StreamApi) -> tuple[Sequence[int], Sequence[int]]:
+    """Return the offsets below which clients have deleted a topic's records, and its last stable offsets."""
+    snapshot = await stream.take_snapshot(TimeRange(first_ms=TIMESTAMP_MS_MAX), finality=Finality.NO_ATTRIBUTES)
+    with _use(snapshot):
+        token = parse_query_token(
+            snapshot.meta().as_of, stream.topic.topic_id.bytes, len(snapshot.deleted_ends), "as_of"
+        )
+        return snapshot.deleted_ends, token.offsets
+
+
 def covers_offsets(ends: Sequence[int], others: Sequence[int]) -> bool:
     return all(end >= other for end, other in zip_longest(ends, others, fillvalue=0))
 

@@ -34,8 +34,10 @@ from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
 from ..sql.errors import SqlEndedError
+from ..sql.latest_tables import EXPIRED
 from ..sql.service import SqlService
 from .errors import BlockedError, StaleSnapshotError
+from .lookups import KnownFloors, LookupGuard, find_lookup_change
 from .pins import find_source_change
 from .range_sets import merge_ranges
 from .rows import encode_rows
@@ -83,6 +85,7 @@ class StepContext:
     lag_ms: int | None = None
     busy_s: float = 0.0
     light_width_ms: int = 0
+    known_floors: KnownFloors = field(default_factory=KnownFloors)
     was_unchecked: bool = False
     """Whether even a short range had unchecked records, and so has every range since."""
 
@@ -121,6 +124,7 @@ class Step:
         self._writer = self._store.open_step(view.topic_id.bytes, context.definition)
         self._before = self.position = self._writer.position
         self._expired_ms = self._store.get_expired_ms(self._definition.source_id)
+        self._lookups = LookupGuard(context.node, context.definition, self._before)
         self._intact_ms = TIMESTAMP_MS_MIN
         self._batches: list[memoryview] = []
         self._was_light = False
@@ -158,6 +162,7 @@ class Step:
         if upstream is not None:
             self.position = inherit_missed(before, upstream, self._query)
         await self._record_losses(upstream)
+        await self._follow_lookups()
         if due.is_empty and not stragglers.event_count and not stragglers.missed.count and self.position is before:
             if upstream is not None and upstream.is_blocked:
                 raise BlockedError(f"The source {definition.source!r} is a blocked materialized view. Repair that one.")
@@ -171,6 +176,13 @@ class Step:
         await self._commit()
         self._context.lag_ms = compute_lag_ms(definition, self.position.complete_before_ms, closed_ms)
         return is_due
+
+    async def _follow_lookups(self) -> None:
+        context = self._context
+        await self._lookups.check()
+        self.position = await self._lookups.raise_floors(
+            self.position, context.sql, context.owner, context.known_floors
+        )
 
     def _awaits_source(self, upstream: ViewPosition | None) -> bool:
         return not self.position.has_started or (upstream is not None and upstream.is_catching_up)
@@ -310,13 +322,16 @@ class Step:
                     _check_size(size_bytes := size_bytes + batch.nbytes)
         token, plan = self._reader.read_token(result.meta), result.meta.plan
         is_small = size_bytes <= INLINE_BYTES_MAX and int(plan["events"]) <= INLINE_EVENTS_MAX
-        self._was_light = is_small and bool(plan["from_index"])
+        self._was_light = is_small and bool(plan["from_index"]) and not self._definition.lookups
         # SQL waits for missing writer schemas only in a range that its own snapshot shows as final.
         if not self._source.is_materialized and _get_closed_ms(token) < span.end_ms:
             raise StaleSnapshotError("The source's watermark has not reached the time of the step.")
         times, position = (max(span.first_ms, first_event_ms), span.end_ms), self.position
         warnings = [one for one in result.meta.warnings if one.affects_result and one.problem not in _UPSTREAM_STATES]
         warnings = [one for one in warnings if one.cause != PARTLY_COUNTED]
+        # The warnings of a lookup table concern all its records, so they recur in every step.
+        joined = [one for one in warnings if one.topic in self._definition.topics[1:]]
+        warnings = [one for one in warnings if one not in joined]
         if span.end_ms > position.complete_before_ms:
             self._check_counted(warnings, TimeRange(first_ms=times[0], end_ms=times[1]))
         if len(table := pa.Table.from_batches(batches, result.schema)):
@@ -328,7 +343,7 @@ class Step:
             _check_size(sum(map(len, self._batches)))
             position = replace(position, non_finite=position.non_finite.add(rows.non_finite_count, *times))
         mistyped = position.mistyped
-        if warnings:
+        if warnings or any(one.cause not in {EXPIRED, NOT_COUNTED} for one in joined):
             count = await self._count_faults(warnings, span)
             # A sample's warning recurs in many steps, so it extends the range, and adds nothing to the count.
             mistyped = replace(mistyped.add(1, *times), count=max(mistyped.count + count, 1))
@@ -352,7 +367,8 @@ class Step:
 
     def _check_allowed(self) -> None:
         context = self._context
-        for operation, name in ((Operation.READ, self._source.name), (Operation.WRITE, self._view.name)):
+        reads = ((Operation.READ, name) for name in self._definition.topics)
+        for operation, name in (*reads, (Operation.WRITE, self._view.name)):
             if context.owner and not context.node.access.is_allowed(context.owner, operation, ResourceType.TOPIC, name):
                 raise BlockedError(
                     f"The owner {self._definition.owner} lacks {operation.name.title()} on topic {name!r}. Add that"
@@ -360,11 +376,14 @@ class Step:
                 )
         if (change := find_source_change(self._definition, context.get_source())) is not None:
             raise BlockedError(f"{change} {REPAIR}")
+        if (change := find_lookup_change(context.node, self._definition)) is not None:
+            raise BlockedError(f"{change} {REPAIR}")
 
     async def _commit(self) -> None:
         definition = self._definition
         await self._store.catch_up()
         self._check_allowed()
+        await self._lookups.check()
         if self._store.get_expired_ms(definition.source_id) != self._expired_ms:
             raise StaleSnapshotError("Retention removed events of the source during the step.")
         if (count := self._reader.deleted_count) != self.position.deleted_count:

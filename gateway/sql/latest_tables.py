@@ -8,8 +8,8 @@ from typing import Final
 from sharding.api.materialized import QueryKind
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot, WriterSchemas
-from sharding.errors import ShardingError
-from sharding.topics.configs import is_compacted
+from sharding.errors import SchemaUnavailableError, ShardingError
+from sharding.topics.configs import is_compacted, skipped_schemas
 from store.errors import RegistryAwayError
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TIMESTAMP_MS_MIN
@@ -23,6 +23,7 @@ from .pushdown.table_filters import TableFilters
 from .statement import Statement
 from .table_names import LATEST_SUFFIX
 
+EXPIRED: Final = "retention has removed its oldest records"
 _REWRITE: Final = "write the current rows to a new topic"
 
 
@@ -105,6 +106,14 @@ async def find_latest_warnings(  # noqa: PLR0913 - a choice and its statement
     return warnings
 
 
+async def check_writer_schemas(node: NodeApi, topic: str, snapshot: StreamSnapshot) -> None:
+    """Raise an error if a lookup table was read without a schema that a later attempt may have."""
+    schemas, skipped = node.streams.writer_schemas, skipped_schemas(node.topics.get(topic).configs)
+    for one in snapshot.meta().freshness.missing_schemas:
+        if str(one) not in skipped and await schemas.load(one) and schemas.registered.can_read(one):
+            raise SchemaUnavailableError(f"The lookup table {topic!r} is waiting for the writer schema {one}.")
+
+
 async def _are_several_schemas(ids: Sequence[int], schemas: WriterSchemas) -> bool:
     """Return whether there are several ids, and the registry does not deny the first two."""
     try:
@@ -153,7 +162,7 @@ def _describe_expired(topic: str, found: LatestRecords, age_ms: int) -> TopicWar
         f"For the keys that have changed since then, add _ts >= now() - to_milliseconds({age_ms}). To keep all keys,"
         f" {_REWRITE} with cleanup.policy=compact."
     )
-    return _describe_stale(topic, found, "retention has removed its oldest records", advice)
+    return _describe_stale(topic, found, EXPIRED, advice)
 
 
 def _describe_stale(

@@ -29,13 +29,17 @@ def list_date_columns(node: NodeApi, topic: str) -> list[str]:
 
 
 def list_view_queries(node: NodeApi, readable: Container[str]) -> dict[str, str | None]:
-    """Return the query of each readable materialized view, or None for one whose source is not readable."""
+    """Return the query of each readable materialized view, or None for one that reads an unreadable topic."""
     definitions = node.materialized.list_definitions()
-    return {name: one.text if one.source in readable else None for name, one in definitions.items() if name in readable}
+    return {
+        name: one.text if all(topic in readable for topic in one.topics) else None
+        for name, one in definitions.items()
+        if name in readable
+    }
 
 
 async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[dict[str, object]]:
-    """Describe the readable materialized views. A query and its errors are shown only with `Read` on the source."""
+    """Describe the readable materialized views. A query and its errors are shown only with `Read` on its topics."""
 
     def is_allowed(operation: Operation, name: str) -> bool:
         return requester is None or node.access.is_allowed(requester, operation, ResourceType.TOPIC, name)
@@ -60,7 +64,11 @@ async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[di
             row |= {column: ms for column, ms in times.items() if ms > TIMESTAMP_MS_MIN}
             row |= {"lag_ms": status.lag_ms, "missed_count": position.missed.count}
         row["state"] = "blocked" if cause else "running"
-        return row | {"error": cause or None, "definition": definition.text} if may_read(definition.source) else row
+        return (
+            row | {"error": cause or None, "definition": definition.text}
+            if all(map(may_read, definition.topics))
+            else row
+        )
 
     definitions = node.materialized.list_definitions()
     return await asyncio.gather(*(describe(name, one) for name, one in definitions.items() if may_read(name)))

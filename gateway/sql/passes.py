@@ -52,7 +52,7 @@ PASSES: Final[tuple[tuple[Callable[[Draft], bool], Purpose], ...]] = (
     (subtract_in_utc, _RUNNING),
     (read_header_members, _ALWAYS),
     (keep_fractions, ~Purpose.STEP),
-    (keep_joined_fractions, Purpose.RUN),
+    (keep_joined_fractions, _RUNNING),
     (reject_rounded_text, ~Purpose.STEP),
     (order_first_and_last, ~Purpose.DESCRIBE),
     (nest_sorted_unions, _RUNNING),

@@ -54,7 +54,7 @@ from .fields.hidden_names import HiddenFields
 from .fields.resolver import FieldResolver
 from .fields.source import MisfitError, get_filtered_plan
 from .information_schema import build_listing, list_readable_topics
-from .latest_tables import find_latest_warnings, open_latest_tables, select_tables
+from .latest_tables import check_writer_schemas, find_latest_warnings, open_latest_tables, select_tables
 from .local_times import reject_local_times, reject_shifted_dates
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
@@ -532,7 +532,12 @@ class SqlService:
             warnings[:] = omit_mistimed(warnings)
         if warnings and is_description(statement):
             warnings[:] = [one.to_advice() for one in warnings]
-        meta = _merge_metadata(self._node, [*by_topic.values()], started.pushed_count + len(latest), warnings)
+        # A step needs the offsets of its source, which only the metadata of a single topic has.
+        lookups = {statement.tables[one] for one in latest if request.purpose is Purpose.STEP}
+        for topic in sorted(lookups):
+            await check_writer_schemas(self._node, topic, by_topic[topic])
+        described = [one for topic, one in by_topic.items() if topic not in lookups]
+        meta = _merge_metadata(self._node, described, started.pushed_count + len(latest), warnings)
         check_access = partial(self._check_access, requester, topics)
         batches = ResultStream(started, executor, check_access)
         final = None if fields is None or started.first.is_last else partial(fields.finish_start, (), is_complete=True)

@@ -87,6 +87,7 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
     """A materialized view, whose `position` accounts for exactly the rows below `end_offset`.
 
     `query` has no template. `text` and the position's offsets are empty for a client without `Read` on the source.
+    `text` also needs `Read` on the `lookups`.
     `other_sources` has its former sources, and the topics whose keys reach it through other materialized views.
     `HIDDEN_SOURCE` stands for the topics that the client may not describe.
     """
@@ -97,6 +98,8 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
     other_sources: tuple[str, ...]
     indirect_sources: tuple[str, ...] = ()
     has_derived_keys: bool = False
+    lookups: tuple[str, ...] = ()
+    lookup_sources: tuple[str, ...] = ()
     delay_ms: Count
     position: ViewPosition
     end_offset: Count
@@ -106,12 +109,14 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
             return tuple(dict.fromkeys(one if may_describe(one) else HIDDEN_SOURCE for one in names))
 
         others, indirect = hide(self.other_sources), hide(self.indirect_sources)
-        return replace(self, source=hide([self.source])[0], other_sources=others, indirect_sources=indirect)
+        hidden = replace(self, lookups=hide(self.lookups), lookup_sources=hide(self.lookup_sources))
+        return replace(hidden, source=hide([self.source])[0], other_sources=others, indirect_sources=indirect)
 
     def bind(self, source_id: bytes) -> "SavedView":
         """Assign the offsets to this topic. An empty id removes them, so that the next step takes fresh ones."""
         offsets = self.position.offsets if source_id else ()
-        return replace(self, position=replace(self.position, source_id=source_id, offsets=offsets, offsets_epoch=0))
+        position = replace(self.position, lookup_version=0, lookup_floors=())
+        return replace(self, position=replace(position, source_id=source_id, offsets=offsets, offsets_epoch=0))
 
 
 class SavedChannel(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from msgspec.structs import astuple, replace
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
 from ..api.backups import RESTORED_NAMES_MAX, SavedView
-from ..api.materialized import Tally, ViewDefinition, ViewPosition
+from ..api.materialized import Lookup, Tally, ViewDefinition, ViewPosition
 from ..errors import InvalidRequestError
 
 RESTORED: Final = (
@@ -38,7 +38,9 @@ def save_view(
         indirect_sources=own.indirect_sources,
         has_derived_keys=own.has_derived_keys,
         delay_ms=own.delay_ms,
-        position=position,
+        lookups=own.topics[1:],
+        lookup_sources=own.lookup_sources,
+        position=replace(position, lookup_version=0, lookup_floors=()),
         end_offset=end_offset,
     )
     return saved if position.offsets_epoch == own.offsets_epoch else saved.bind(b"")
@@ -60,6 +62,8 @@ def restore_definition(saved: SavedView, source_id: bytes, owner: str) -> ViewDe
         former_sources=saved.other_sources,
         indirect_sources=saved.indirect_sources,
         has_derived_keys=saved.has_derived_keys,
+        lookups=tuple(map(Lookup, saved.lookups)),
+        lookup_sources=saved.lookup_sources,
         suspension=RESTORED,
     )
 
@@ -71,6 +75,7 @@ def _is_valid(saved: SavedView) -> bool:
     times = [grid.origin_ms, *(one for one in astuple(position) if isinstance(one, int))]
     times += [ms for one in tallies for ms in (one.first_ms, one.end_ms)]
     texts = saved.text, saved.source, *saved.other_sources, *saved.indirect_sources, query.time_column, *query.columns
+    texts += saved.lookups + saved.lookup_sources
     return (
         all(0 <= one < 1 << 62 for one in counts)
         and all(TIMESTAMP_MS_MIN <= one <= TIMESTAMP_MS_MAX for one in times)

@@ -34,7 +34,7 @@ from ..api.backups import (
     TickRecord,
 )
 from ..api.erasures import ErasuresApi
-from ..api.materialized import MATERIALIZED_MIN_FORMAT, MaterializedApi, ViewPosition
+from ..api.materialized import MATERIALIZED_MIN_FORMAT, ZONE_MIN_FORMAT, MaterializedApi, ViewPosition
 from ..api.topics import TopicsApi
 from ..cluster.catalog import TopicRecord
 from ..cluster.catalog_commands import ReplaceViewDefinition
@@ -296,7 +296,8 @@ class BackupService:
 
     async def load_view(self, name: str, saved: SavedView, owner: str, restore_id: str = "") -> None:
         """Make a topic a suspended materialized view. The position's offsets are kept if it has the source's id."""
-        if not await self._formats.wait_for_format(MATERIALIZED_MIN_FORMAT):
+        needed = ZONE_MIN_FORMAT if saved.lookups or saved.lookup_sources else MATERIALIZED_MIN_FORMAT
+        if not await self._formats.wait_for_format(needed):
             raise InvalidRequestError("Materialized views cannot be restored until all nodes are upgraded.")
         record = await self._find_restoring_topic(name, restore_id)
         shard, _ = self._find_led_partition(record, 0)

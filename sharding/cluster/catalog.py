@@ -645,7 +645,20 @@ class Catalog:
         self.topics[topic.topic_id] = topic
         self._index(topic)
         self._expect_holders(topic.topic_id, topic.configs)
+        if is_restoring(topic.configs):
+            self._rebind_lookups(topic)
         return topic
+
+    def _rebind_lookups(self, table: TopicRecord) -> None:
+        """Let materialized views continue with a restored lookup table, which unlike a recreated one has its rows."""
+        replace = msgspec.structs.replace
+        for topic in [*self.topics.values()]:
+            if (view := topic.materialized) and any(one.name == table.name for one in view.lookups):
+                bound = (
+                    replace(one, topic_id=table.topic_id) if one.name == table.name else one for one in view.lookups
+                )
+                self._record_change(topic.topic_id)
+                self._put(replace(topic, materialized=replace(view, lookups=tuple(bound))))
 
     def replace_view_definition(self, topic_id: bytes, definition: ViewDefinition) -> ShardingError | None:
         topic = self.topics.get(topic_id)

@@ -30,7 +30,10 @@ def list_dependents(
     uncovered |= {
         name for name in known if definitions[name].has_derived_keys and source in definitions[name].indirect_sources
     }
-    uncovered |= _find_readers(uncovered, definitions) - {source}
+    uncovered |= _find_readers(uncovered, definitions, with_lookups=True) - {source}
+    joining = {name for name, one in definitions.items() if {source, *known}.intersection(one.lookup_sources)}
+    joining |= _find_readers(joining, definitions, with_lookups=True)
+    known, uncovered = known | joining, uncovered | joining
     patterns = {name for name in erased if definitions[name].query.kind is QueryKind.PATTERN}
     escaped = patterns | _find_readers(patterns, keyed)
     source_ids = {one.topic_id: one.definition.source_id for one in views.values()}
@@ -53,9 +56,14 @@ def list_dependents(
     ]
 
 
-def _find_readers(sources: set[str], definitions: Mapping[str, ViewDefinition]) -> set[str]:
+def _find_readers(
+    sources: set[str], definitions: Mapping[str, ViewDefinition], *, with_lookups: bool = False
+) -> set[str]:
+    def list_inputs(one: ViewDefinition) -> set[str]:
+        return {one.source, *one.former_sources, *(one.lookup_sources if with_lookups else ())}
+
     found = set[str]()
     while sources:
-        sources = {name for name, one in definitions.items() if sources & {one.source, *one.former_sources}} - found
+        sources = {name for name, one in definitions.items() if sources & list_inputs(one)} - found
         found |= sources
     return found

@@ -154,7 +154,8 @@ class ErasureService:
         orphans = (
             name
             for name, (_, one) in views.items()
-            if one.source_id not in catalog.topics or not all(map(catalog.find_topic, one.former_sources))
+            if one.source_id not in catalog.topics
+            or not all(map(catalog.find_topic, one.former_sources + one.lookup_sources))
         )
         return list_dependents(record.name, views, orphans, catalog.sync.destinations)
 

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated, Final
 
 import msgspec
@@ -241,9 +242,10 @@ class BackupEndpoints:
     async def read_view(self, request: Request) -> Response:
         """Get the definition and position of a materialized view."""
         view = await self.node.backups.read_view(request.path_params["topic"])
-        may_read = self.node.access.is_allowed(get_requester(request), Operation.READ, ResourceType.TOPIC, view.source)
-        view = view.hide_sources(get_request_access(request).may_describe)
-        return _respond(view if may_read else msgspec.structs.replace(view.bind(b""), text=""))
+        may_read = partial(self.node.access.is_allowed, get_requester(request), Operation.READ, ResourceType.TOPIC)
+        text = view.text if all(map(may_read, (view.source, *view.lookups))) else ""
+        view = msgspec.structs.replace(view if may_read(view.source) else view.bind(b""), text=text)
+        return _respond(view.hide_sources(get_request_access(request).may_describe))
 
     @ApiRoute(
         "POST /topics/{topic}/restore/materialized",

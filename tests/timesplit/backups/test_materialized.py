@@ -14,6 +14,7 @@ from sharding.access.interfaces import AclFilter
 from sharding.errors import InvalidTopicError
 from sharding.topics import materialized_rules
 from store.model.events import TIMESTAMP_MS_MIN, Record
+from tests.gateway.materialized.test_lookups import NAMES, create_table, look_up
 from tests.support.backup_nodes import backup_nodes
 from tests.support.last_release import FORMAT_7_RELEASE, export_last_release
 from tests.support.partitions import append_with_retry
@@ -86,6 +87,20 @@ async def test_a_restored_materialized_view_is_blocked_and_then_continues_exactl
         assert await one.rows() == [(0, 1), (1_000, 2), (2_000, 3)]
         assert await nodes.read_log("v.__late", 1) == [(0, 0, [])]
         assert await one.list_problems() == [("missed", 1)]
+
+
+async def test_a_join_continues_with_a_restored_table_and_is_itself_restored_as_not_covered(tmp_path):
+    async with cluster(tmp_path, "SELECT _ts, _key, s AS name FROM t") as (nodes, one):
+        await create_table(one)
+        await one.define(NAMES)
+        await nodes.backup()
+        await roll_back(nodes, "z")
+        assert await look_up(one, 1) == "old"
+        await roll_back(nodes, "vtz")
+        [view] = (await one.node.erasures.erase("z", b"2")).dependents
+        assert (view.name, view.is_covered) == ("v", False)
+        await one.define(NAMES)
+        assert await look_up(one, 1) == "old"
 
 
 async def test_a_restored_materialized_view_keeps_its_dialect_and_zone(tmp_path):
