@@ -236,7 +236,7 @@ class StreamSnapshot:
     deleted_ends: Sequence[int] = ()
     """For each partition, the offset below which a client has deleted the records, or `after` hides them."""
     prefix: LogPrefix | None = None
-    """Set if the snapshot has the whole topic, from this node's replicas."""
+    """Set if the snapshot has the whole topic."""
 
 
 class StreamApi(Protocol):

@@ -29,6 +29,7 @@ class BlockingSource(RemoteSource):
 
     def __init__(self, read: TopicRead, extent: Extent, bridge: LoopBridge) -> None:
         super().__init__(extent.count, extent.span)
+        self.missing_schemas = read.missing_schemas
         self._read = read
         self._bridge = bridge
 

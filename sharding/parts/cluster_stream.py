@@ -21,11 +21,12 @@ from raft.errors import SegmentReleasedError
 from store.inspection.attribute_warnings import Inspection
 from store.inspection.proposal import Proposal
 from store.inspection.time_survey import TimeSurvey
-from store.model.events import TimeRange
+from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import AggregateQuery, Complete, EventsQuery, Filter
 from store.model.schema import Schema
 from store.query.arrow_results import EventsProgress, EventsStream
 from store.query.planner import ScanPlan
+from store.query.prefix_cache import LogPrefix
 
 from ..api.consistency import LINEARIZABLE, Consistency, Finality
 from ..api.streams import (
@@ -42,6 +43,7 @@ from ..api.streams import (
 from ..api.topics import Topic
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardStoppedError, TimedOutError
 from ..runtime.loop_bridge import LoopBridge
+from ..streams.as_of_tokens import parse_query_token
 from ..streams.consistency_levels import ReadableSnapshot
 from ..streams.stream import TopicStream, choose_finality, list_named_columns
 from .blocking_source import BlockingSource
@@ -196,7 +198,17 @@ class ClusterStream(TopicStream):
             lambda _: None,
             partial(self._status.find_warnings, self._local, read, consistency),
             deleted_ends=point.first_offsets,
+            prefix=self._find_prefix(read) if (span, after, consistency) == (ALL_TIME, None, LINEARIZABLE) else None,
         )
+
+    def _find_prefix(self, read: TopicRead) -> LogPrefix:
+        """Return a cache that lasts while the topic is unchanged, because a remote scan cannot begin at an offset."""
+        local, point = self._local, read.opened.point
+        token = parse_query_token(read.opened.as_of, self._id, len(point.end_offsets), "as_of")
+        erasures = point.erasures, self._coordinator.node.catalog.get_ledger(self._id).number
+        removals = point.first_offsets, token.removed, token.expired_ms, erasures
+        version = local.topic, point.schema_digest, [*point.end_offsets], removals, [*local.history.published]
+        return LogPrefix(local.open_prefix_cache(version), point.end_offsets)
 
     async def wait_for_records(self, as_of: str, wait_s: float) -> bool:
         if self._is_local():

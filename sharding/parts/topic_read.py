@@ -146,7 +146,7 @@ class TopicRead:
         self.counts = PlanCounts()
         self._coordinator = coordinator
         self._local = local
-        self._missing_schemas = {*opened.freshness.missing_schemas}
+        self.missing_schemas = {*opened.freshness.missing_schemas}
         self._slots = asyncio.Semaphore(CALLS_IN_FLIGHT_MAX)
         # The node that last served each part, or chose its position, and so has a snapshot or need not catch up.
         self._nodes: dict[bytes, int] = {}
@@ -164,7 +164,7 @@ class TopicRead:
         self.counts.add(response.counts)
         if node_id != self._coordinator.node.node_id:
             self.counts.add(PlanCounts(remote_calls=1, remote_bytes=size_bytes))
-        self._missing_schemas.update(response.missing_schemas)
+        self.missing_schemas.update(response.missing_schemas)
 
     def make_metadata(self) -> ResultMetadata:
         opened, tick = self.opened, self.opened.point.tick
@@ -179,7 +179,7 @@ class TopicRead:
                 opened.freshness,
                 incomplete_splits=tuple(opened.freshness.incomplete_splits),
                 missing_partitions=tuple(opened.freshness.missing_partitions),
-                missing_schemas=tuple(sort_schema_ids(self._missing_schemas)[:LISTED_MAX]),
+                missing_schemas=tuple(sort_schema_ids(self.missing_schemas)[:LISTED_MAX]),
             ),
             warnings=tuple(opened.warnings),
         )

@@ -216,12 +216,18 @@ class LocalTopic:
         self.history = history
         self.live_index: LiveTopic | None = None
         self.prefix_cache: PrefixCache | None = None
+        self.ledger_number = 0
         # Set while a failed index waits to be rebuilt.
         self.is_failed = False
         # The remote shards, the holders and the uploaded splits for which `history` was last updated.
         self.placement: object = None
         # Consecutive unsealed ticks, copied from another node because partition 0 is remote (`spread.mirror`).
         self.copied_ticks: list[Tick] = []
+
+    def open_prefix_cache(self, version: object) -> PrefixCache:
+        if self.prefix_cache is None or self.prefix_cache.version != version:
+            self.prefix_cache = PrefixCache(self.history.record_cache.shared, version)
+        return self.prefix_cache
 
     @property
     def live(self) -> LiveTopic:

@@ -245,8 +245,10 @@ class MissingSchemas:
 
         def list_ids() -> list[SchemaId]:
             decoded = [source.missing_schemas for source in view.live if isinstance(source, PackSource)]
-            others = {*chain(*decoded, *(split.missing_schemas for split in splits))}
-            return sort_schema_ids({*indexed, *(one for one in others if not can_read(one))})[:LISTED_MAX]
+            others = {*chain(*(split.missing_schemas for split in splits))}
+            return sort_schema_ids({*indexed, *chain(*decoded), *(one for one in others if not can_read(one))})[
+                :LISTED_MAX
+            ]
 
         return list_ids
 

@@ -28,7 +28,7 @@ from store.model.events import ALL_TIME, TimeRange
 from store.model.sources import Source
 from store.model.ticks import Tick
 from store.query.planner import ScanPlan
-from store.query.prefix_cache import LogPrefix, PrefixCache
+from store.query.prefix_cache import LogPrefix
 
 from ..api.admission import LedgerMark, QueryAdmission, find_ticket
 from ..api.turns import Turns
@@ -342,9 +342,7 @@ class QuerySnapshots:
             for partition, (shard, chain) in enumerate(chains):
                 compacted = [one for one in shard.history.spans(topic.topic_id, partition) if one.compacted_end]
                 version += max(chain.first_offset, chain.newest.log_start), compacted
-        if local.prefix_cache is None or local.prefix_cache.version != version:
-            local.prefix_cache = PrefixCache(history.record_cache.shared, version)
-        return LogPrefix(local.prefix_cache, ends)
+        return LogPrefix(local.open_prefix_cache(version), ends)
 
     async def _find_erased(
         self, local: LocalTopic, span: TimeRange, live: Sequence[LivePartition] = (), *, may_lack: bool = False

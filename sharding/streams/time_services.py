@@ -443,7 +443,11 @@ class TimeServices:
             self._update_topic(topic, manifests)
             self.topics.by_id[topic_id].placement = placement
         if (ledger := catalog.ledgers.get(topic_id)) is not None:
-            self.topics.by_id[topic_id].history.follow_ledger(ledger)
+            (local := self.topics.by_id[topic_id]).history.follow_ledger(ledger)
+            # A node without a replica may have cached values too, and sees an erasure only in the catalog.
+            if local.ledger_number != ledger.number:
+                local.ledger_number = ledger.number
+                self._drop_prefix_cache(local)
 
     def _release_topic(self, local: LocalTopic) -> None:
         """Release the index and views of a deleted topic, and schedule the removal of its files."""
@@ -623,6 +627,11 @@ class TimeServices:
         if not command.is_over:
             self._hide_erased([command.topic_id])
 
+    def _drop_prefix_cache(self, local: LocalTopic) -> None:
+        if local.prefix_cache is not None:
+            self._cache.release(local.prefix_cache.owner_id)
+            local.prefix_cache = None
+
     def _hide_erased(self, topic_ids: Iterable[bytes]) -> None:
         """Drop cached values, and rebuild the indexes of topics that are not streams to omit erased records.
 
@@ -632,9 +641,9 @@ class TimeServices:
             if (local := self.topics.by_id.get(topic_id)) is None:
                 continue
             # Entries that running queries still add are removed when the old caches are collected.
-            for old in filter(None, (local.history.record_cache, local.prefix_cache)):
-                self._cache.release(old.owner_id)
-            local.history.record_cache, local.prefix_cache = RecordCache(self._cache), None
+            self._cache.release(local.history.record_cache.owner_id)
+            local.history.record_cache = RecordCache(self._cache)
+            self._drop_prefix_cache(local)
             if not local.topic.is_live:
                 self.rebuild_index(topic_id)
 

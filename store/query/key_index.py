@@ -40,7 +40,7 @@ def update_index(scan: KeyScan, prefix: LogPrefix) -> KeyIndex | None:
     base = _rewind(cached, prefix.end_offsets, scan)
     index = base if base.ends == prefix.end_offsets else _extend(base, scan, prefix)
     # The version of a stream does not cover its runs, which can expire or be lost. Its sources have exact counts.
-    is_counted = base.ends and not any(isinstance(one, PackSource) for one in sources)
+    is_counted = base.ends and scan.plan.remote is None and not any(isinstance(one, PackSource) for one in sources)
     if index and is_counted and index.facts.read_count != sum(one.count for one in sources):
         index = _extend(_EMPTY, scan, prefix)
     if index and index is not cached and all(map(le, cached.ends, index.ends)):

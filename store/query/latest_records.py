@@ -76,6 +76,8 @@ def select_latest(plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPrefi
     Keys that cannot meet the `conditions` may be omitted. The caller still applies all of them to the result.
     """
     conditions = _select_key_conditions(conditions)
+    if conditions and plan.remote is not None:
+        prefix = None  # The other nodes apply the conditions, whereas each change would need a whole new index.
     if prefix and conditions and sum(prefix.end_offsets) > LOOKUP_RECORDS_MAX:
         prefix = prefix if prefix.cache.get(KeyScan.cache_name) else None
     contents = partial(ContentScan, plan, conditions)

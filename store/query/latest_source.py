@@ -34,7 +34,7 @@ from .key_scan import KeyScan, Rows
 from .payloads import fetch_pieces, read_arrays
 from .planner import ScanPlan
 from .prefix_cache import LogPrefix
-from .remote_source import read_event_keys, to_records
+from .remote_source import RemoteSource, read_event_keys, to_records
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -107,7 +107,7 @@ class LatestSource:
         """Cache a column in the order of the ids. One that outgrows its limit keeps the records that it had."""
         if self._cache is None or self._current is None or name in self._full_names:
             return
-        if any(isinstance(one, PackSource) and one.missing_schemas for one in self._plan.sources):
+        if any(isinstance(one, PackSource | RemoteSource) and one.missing_schemas for one in self._plan.sources):
             return  # Only decoding the records reports these schemas, and requests them again.
         ids, rows = np.unique(ids, return_index=True)
         if len(ids) > len(self._current) * 5 // 4 or ids.nbytes + values.nbytes > self._cache.entry_bytes_max // 2:

@@ -11,7 +11,7 @@ only results cross the network. The methods of `Source` are built on the same ca
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -39,6 +39,8 @@ class RemoteSource(ABC):
         self.is_historic: Final = False
         self.count: Final = count
         self.span: Final = span
+        self.missing_schemas: Collection[int | str] = ()
+        """The writer schemas that the reads so far have lacked."""
 
     @abstractmethod
     def read_events(self, query: EventsQuery) -> Iterator[pa.RecordBatch]:

@@ -1,12 +1,15 @@
 """Materialized views over a spread stream whose history is in a bucket, and over one whose ticks may be deferred."""
 
 from contextlib import AsyncExitStack
+from types import SimpleNamespace
 
 import pytest
 
 from gateway.materialized import runner
 from sharding.api.topics import NewTopic
 from sharding.streams.tick_deferral import FEW_STREAMS_MAX
+from store.model.schema import Schema
+from tests.gateway.materialized.test_lookups import COMPACTED, NAMES, ZONES, forbid_reads, look_up, put
 from tests.sharding.streams.runs.test_tiering import (
     configure,
     create_history,
@@ -14,6 +17,7 @@ from tests.sharding.streams.runs.test_tiering import (
     wait_for_storage,
 )
 from tests.support.memory_bucket import KINDS, MemoryBucket
+from tests.support.polling import until_true
 from tests.support.spread_cluster import spread_cluster
 from tests.support.view_node import SUMS, serve_views, view_node
 
@@ -50,6 +54,32 @@ async def test_a_backfill_waits_for_the_bucket_and_every_node_reports_that(tmp_p
         await nodes.write("s", 10, 0, 5_000)
         await nodes.tick("s", 5_000)
         await nodes.wait_for(has_all, "the stragglers")
+
+
+@pytest.mark.parametrize("configs", [COMPACTED, {"retention.ms": "999999999"}])
+async def test_a_node_without_a_replica_caches_a_lookup_table_until_it_changes(tmp_path, monkeypatch, configs):
+    time = SimpleNamespace(until=lambda is_done: until_true(is_done, what="the request"))
+    async with spread_cluster(tmp_path, 2) as nodes, AsyncExitStack() as stack:
+        served = {at: await stack.enter_async_context(serve_views(nodes.node(at), tmp_path, time)) for at in (1, 2)}
+        await served[1].create_source(partitions=1)
+        await served[1].define("SELECT _ts, _key, s AS name FROM t")
+        one, source = [served[(await nodes.wait_for_leader(name)).node.node_id] for name in "vt"]
+        other = served[3 - one.node.node_id]
+        one.write, one.close_before = source.write, source.close_before
+        table = NewTopic(name="z", replicas=[(other.node.node_id,)], configs=configs, schema=Schema.of(ZONES))
+        await other.node.topic_admin.create_topic(table)
+        await put(other, {1: "old", 2: "two"})
+        await one.define(NAMES)
+        assert await look_up(one, 0) == "old"
+        with monkeypatch.context() as patch:
+            forbid_reads(patch)
+            assert await look_up(one, 1, key=2) == "two"
+        await put(other, {1: "new"})
+        assert await look_up(one, 2) == "new"
+        await other.node.erasures.erase("z", b"1")
+        await one.node.materialized.catch_up()
+        assert one.node.streams.get("z")._local.prefix_cache is None
+        assert await look_up(one, 3) is None
 
 
 async def test_a_waiting_materialized_view_is_a_reader_of_the_watermark(tmp_path):
