@@ -54,6 +54,7 @@ from sharding.services.stream_access import open_stream
 from sharding.topics.batch_builder import NewRecord
 from store.errors import InvalidQueryError, UnreliableResultError
 from store.inspection.proposal import Proposal
+from store.inspection.topic_warnings import warnings_metadata
 from store.model.queries import AggregateQuery, EventsQuery
 
 from .assembly.copy_detection import warn_if_copied
@@ -329,8 +330,7 @@ class _Core:
 
         try:
             if (change := parse_view_statement(statement, has_parameters=bool(parameters))) is not None:
-                await self.views.execute(change, None)
-                return pa.table({})
+                return pa.table({}, metadata=warnings_metadata(await self.views.execute(change, None)) or None)
             return await self._admit(read)
         except (SqlEndedError, SqlMissingError) as error:
             raise InvalidArgumentError(str(error)) from error

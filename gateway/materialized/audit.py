@@ -5,18 +5,22 @@ from contextlib import contextmanager
 
 from sharding.access.interfaces import Requester
 from sharding.errors import ForbiddenError, ShardingError
+from store.inspection.topic_warnings import TopicWarning
 
 from ..audit import AuditLog, AuditOutcome
 from .statements import DropView, ViewStatement
 
 
 @contextmanager
-def audit_statement(audit: AuditLog, statement: ViewStatement, requester: Requester) -> Generator[None]:
-    """Record the outcome of the enclosed statement. One that timed out or was cancelled may still have been applied."""
+def audit_statement(audit: AuditLog, statement: ViewStatement, requester: Requester) -> Generator[list[TopicWarning]]:
+    """Record the outcome of the enclosed statement. One that timed out or was cancelled may still have been applied.
+
+    The caller adds the notices of the statement to the list, because they name the other topics that it has changed.
+    """
     verb = "drop" if isinstance(statement, DropView) else "create or replace" if statement.may_replace else "create"
     subject = str(requester.principal), requester.host, f"{verb} materialized view {'.'.join(statement.path)!r}"
     try:
-        yield
+        yield (notices := list[TopicWarning]())
     except ForbiddenError:
         raise
     except BaseException as error:
@@ -24,4 +28,4 @@ def audit_statement(audit: AuditLog, statement: ViewStatement, requester: Reques
         detail = str(error) if isinstance(error, ShardingError) else type(error).__name__
         audit.record(*subject, AuditOutcome.FAILED, detail)
         raise
-    audit.record(*subject, AuditOutcome.DONE)
+    audit.record(*subject, AuditOutcome.DONE, "; ".join(f"{one.topic}: {one.cause}" for one in notices))

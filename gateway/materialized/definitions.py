@@ -29,16 +29,19 @@ from .rows import declare_attributes
 from .statements import DIALECT_COMMENT
 from .step_sql import format_range_query
 
-_ONLY_DECLARED: Final = "A materialized view may use only declared attributes."
+_ONLY_DECLARED: Final = "A materialized view needs an attribute for each field."
+
+
+def choose_dialect(text: str, session: PostgresDialect | None) -> PostgresDialect | None:
+    comment = DIALECT_COMMENT.match(text)
+    return PostgresDialect("", {DIALECT: "postgresql", "TimeZone": comment[1]}) if comment else session
 
 
 async def build_definition(
     node: NodeApi, sql: SqlService, text: str, requester: Requester | None, dialect: PostgresDialect | None
 ) -> tuple[ViewDefinition, Schema]:
     """Return a definition without a delay, and its attributes. Raises: InvalidQueryError, ForbiddenError."""
-    if comment := DIALECT_COMMENT.match(text):
-        dialect = PostgresDialect("", {DIALECT: "postgresql", "TimeZone": comment[1]})
-    elif dialect is not None and dialect.is_postgresql:
+    if (dialect := choose_dialect(text, dialect)) and dialect.is_postgresql and not DIALECT_COMMENT.match(text):
         text = f"/* {DIALECT}=postgresql TimeZone={dialect.list_settings()['TimeZone']} */ {text}"
     analyzed = await sql.analyze(text, requester, dialect)
     check_form(analyzed.statement, text)
@@ -47,7 +50,6 @@ async def build_definition(
     clause = next(iter(analyzed.clauses.values()), None)
     if clause is not None or source.schema is None or analyzed.binding.references or analyzed.statement.latest:
         await _check_declared(sql, source, text, requester, dialect)
-    assert source.schema is not None, "`_check_declared` rejects a source without a schema."
     pattern = clause and check_pattern(clause, source.name, source.schema)
     change = partial(rewrite_query, source.name, clause)
     (query, names, json_columns, lookups), template = await sql.define(analyzed, change, requester)
@@ -79,6 +81,7 @@ async def build_definition(
         source_id=source.topic_id.bytes,
         pins=pin_names(source, names if pattern is None else pattern.attributes),
         delay_ms=0,
+        keeps_fractions=await node.topic_admin.supports_view_zones(),
         owner=str(ANONYMOUS if requester is None else requester.principal),
         owner_host="" if requester is None else requester.host,
         indirect_sources=tuple(sorted({*indirect})),
@@ -133,6 +136,4 @@ async def _check_declared(
         raise
     for one in undeclared:
         advice = advice if one.command is None else f"First run: {one.command}"
-        raise InvalidQueryError(f"{_ONLY_DECLARED} Topic {source.name!r} lacks {', '.join(one.columns)}. {advice}")
-    if source.schema is None:
-        raise InvalidQueryError(f"{_ONLY_DECLARED} Topic {source.name!r} has none, and so has no watermark. {advice}")
+        raise InvalidQueryError(f"{_ONLY_DECLARED} Topic {one.topic!r} lacks {', '.join(one.columns)}. {advice}")

@@ -35,7 +35,7 @@ KnownFloors = dict[str, tuple[Sequence[int], tuple[int, ...]]]
 
 
 async def define_lookup(node: NodeApi, name: str, names: Iterable[str]) -> Lookup:
-    topic = (await open_stream(node, name)).topic
+    topic = node.topics.get(name)
     return Lookup(name, topic.topic_id.bytes, pin_names(topic, names), await _fetch_first_offsets(node, topic))
 
 

@@ -19,6 +19,7 @@ from ..history.syntax_tree import (
     get_operands,
     list_attributes,
 )
+from ..sql.lexer import tokenize
 from ..sql.match_recognize_parser import MatchClause
 from ..sql.quoting import quote_name
 from .errors import UnsupportedQueryError
@@ -36,13 +37,13 @@ class CheckedPattern(NamedTuple):
     attributes: list[str]
 
 
-def check_pattern(clause: MatchClause, source: str, schema: Schema) -> CheckedPattern:
+def check_pattern(clause: MatchClause, source: str, schema: Schema | None) -> CheckedPattern:
     """Check a clause that the SQL service has accepted. Raises: InvalidQueryError."""
     defined = {name.lower(): name for name in clause.define}
     pattern = compile_row_pattern(clause.pattern, lambda name: defined.get(name.lower(), name))
     places = _locate_variables(pattern)
     last = max(max(one) for one in places.values())
-    columns = NameScope({**schema.attributes, **BUILTIN_COLUMNS}, now_ms=0)
+    columns = NameScope({**(schema.attributes if schema else {}), **BUILTIN_COLUMNS}, now_ms=0)
     names = replace(columns, steps=pattern.variables)
     if (within_ms := parse_within_ms(clause.within, names)) is None:
         raise UnsupportedQueryError("a pattern without WITHIN", _REASON, f"Add WITHIN INTERVAL 1 minute, {_CEP}")
@@ -66,6 +67,19 @@ def check_pattern(clause: MatchClause, source: str, schema: Schema) -> CheckedPa
         *([parse_condition(clause.where, columns)] if clause.where else []),
     ]
     return CheckedPattern(_format_clause(clause, source), within_ms, [*clause.by, *list_attributes(trees)])
+
+
+def format_as_select(clause: MatchClause, source: str) -> str:
+    """Return a SELECT that uses the source's names as the clause does. It is only parsed."""
+    variables = {one.text.lower().strip('"') for one in tokenize(clause.pattern) if one.is_name}
+    items = *map(quote_name, clause.by), *clause.measures.values(), *clause.define.values(), clause.where or "true"
+    tokens = [*tokenize(text := "\n, ".join(items))]
+    for before, one, after in [*zip(tokens[-1:] + tokens, tokens, tokens[1:], strict=False)][::-1]:
+        if one.text.lower().strip('"') in variables and after.text == "." != before.text:
+            text = text[: one.start] + text[after.end :]
+        elif one.text.lower() in {"final", "running"} and after.is_name and text[after.end :].lstrip()[:1] == "(":
+            text = text[: one.start] + text[one.end :]
+    return f"SELECT {text} FROM {quote_name(source)}"  # noqa: S608 - the name is quoted
 
 
 def _locate_variables(pattern: RowPattern) -> dict[str, set[int]]:

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from sharding.api.materialized import ViewDefinition
 from sharding.api.topics import Topic
-from sharding.topics.configs import is_compacted, reads_header_ids, reads_lines
+from sharding.topics.configs import has_events, is_compacted, reads_header_ids, reads_lines
 from store.model.declarations import Declaration
 
 from ..sql.syntax_tree import fold_name
@@ -32,7 +32,7 @@ def _describe(source: Topic, column: str) -> str:
 
 def find_source_change(definition: ViewDefinition, source: Topic) -> str | None:
     """Say how the source differs from the one that was pinned."""
-    if source.schema is None or is_compacted(source.configs):
+    if not has_events(source.configs) or is_compacted(source.configs):
         return f"The source {source.name!r} has lost its schema or has become compacted."
     for name, text in pin_names(source, definition.pins).items():
         if text != (pinned := definition.pins[name]):

@@ -62,6 +62,7 @@ def make_replacement(view: Topic, before: ViewDefinition, after: ViewDefinition,
     return replace(
         after,
         version=before.version + 1,
+        keeps_fractions=after.keeps_fractions and (before.keeps_fractions or after.text != before.text),
         former_sources=former,
         indirect_sources=indirect,
         lookup_sources=joined,

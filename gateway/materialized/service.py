@@ -1,9 +1,11 @@
 """Authorizes and executes CREATE and DROP MATERIALIZED VIEW, for the listeners and the embedded database."""
 
+from __future__ import annotations
+
 import dataclasses
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -11,10 +13,11 @@ from sharding.access.interfaces import CLUSTER_NAME, Operation, Requester, Resou
 from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
-from sharding.errors import InvalidConfigError, TopicExistsError, UnknownTopicError
+from sharding.errors import ChangedMeanwhileError, InvalidConfigError, TopicExistsError, UnknownTopicError
 from sharding.topics.configs import schema_configs
-from sharding.topics.materialized_rules import check_view_settings
+from sharding.topics.materialized_rules import check_view_settings, find_limit_error
 from store.errors import InvalidQueryError
+from store.inspection.topic_warnings import TopicWarning
 from store.model.schema import Schema
 
 from ..sql.errors import reject_deep_statements
@@ -24,6 +27,10 @@ from ..sql.table_names import TableResolver
 from .scheduler import ViewScheduler
 from .statements import DIALECT_COMMENT, CreateView, DropView, ViewStatement
 
+if TYPE_CHECKING:
+    from .declarations import FieldDeclarations
+
+RETRIES_MAX: Final = 20
 DELAY: Final = "delay.ms"
 DELAY_DIGITS_MAX: Final = 12
 
@@ -38,20 +45,31 @@ class MaterializedViews:
 
     async def execute(
         self, statement: ViewStatement, requester: Requester | None, dialect: PostgresDialect | None = None
-    ) -> None:
-        """Execute a statement, without waiting for a backfill. `requester` is None only in an embedded database.
+    ) -> list[TopicWarning]:
+        """Execute a statement, without waiting for a backfill, and return its notices.
+
+        `requester` is None only in an embedded database.
 
         Raises: InvalidQueryError, ForbiddenError, SqlMissingError, and the errors of creating or deleting a topic.
         """
+        for _ in range(RETRIES_MAX):
+            with suppress(ChangedMeanwhileError):  # Another statement may have declared fields of the same topic.
+                return await self._execute(statement, requester, dialect)
+        return await self._execute(statement, requester, dialect)
+
+    async def _execute(
+        self, statement: ViewStatement, requester: Requester | None, dialect: PostgresDialect | None
+    ) -> list[TopicWarning]:
         await self._node.materialized.catch_up()
-        name = self._resolve_name(statement.path, requester, dialect)
+        name, notices = self._resolve_name(statement.path, requester, dialect), list[TopicWarning]()
         if isinstance(statement, DropView):
             await self._drop(name, statement, requester)
         elif statement.may_replace and (view := self._node.topics.find(name)) is not None and view.is_materialized:
-            await self._replace(view, statement, requester, dialect)
+            notices = await self._replace(view, statement, requester, dialect)
         else:
-            await self._create(name, statement, requester, dialect)
+            notices = await self._create(name, statement, requester, dialect)
         self.scheduler.wake()
+        return notices
 
     def _resolve_name(self, path: Sequence[str], requester: Requester | None, dialect: PostgresDialect | None) -> str:
         """Return the topic that a query would read under this name, or else the name without catalog and schema."""
@@ -61,26 +79,29 @@ class MaterializedViews:
 
     async def _create(
         self, name: str, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
-    ) -> None:
+    ) -> list[TopicWarning]:
         self._authorize(requester, name, Operation.CREATE, Operation.WRITE)
         if self._node.topics.find(name) is None:
             settings = _select_topic_settings(statement)
             check_view_settings(name, {}, settings)
-            definition, schema = await self._define(statement, requester, dialect)
+            definition, schema, fields = await self._define(name, statement, requester, dialect)
             request = NewTopic(
                 name=name, partitions=1, configs=schema_configs(schema) | settings, materialized=definition
             )
             with suppress(TopicExistsError):
-                await self._node.topic_admin.create_topic(request)
-                return
+                await self._node.topic_admin.create_topic(request, is_dry_run=True)
+                async with fields.apply():
+                    await self._node.topic_admin.create_topic(request)
+                return await fields.list_notices(definition)
         if not self._node.topics.get(name).is_materialized:
             raise TopicExistsError(f"Topic {name!r} already exists, and is not a materialized view.")
         if not statement.may_exist:
             raise TopicExistsError(f"The materialized view {name!r} already exists. Use OR REPLACE to change it.")
+        return []
 
     async def _replace(
         self, view: Topic, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
-    ) -> None:
+    ) -> list[TopicWarning]:
         from .replacements import make_replacement
 
         admin, before = self._node.topic_admin, self._node.materialized.list_definitions()[view.name]
@@ -101,22 +122,38 @@ class MaterializedViews:
                 f"The materialized view {view.name!r} has another dialect or time zone than this session. To keep its"
                 f" meaning, {f'write {comment[0].strip()} after AS' if comment else 'SET postgres_dialect = duckdb'}."
             )
-        definition = make_replacement(view, before, *await self._define(statement, requester, dialect, before.delay_ms))
-        await self._node.materialized.replace(view.topic_id.bytes, definition)
+        definition, schema, fields = await self._define(view.name, statement, requester, dialect, before.delay_ms)
+        definition = make_replacement(view, before, definition, schema)
+        async with fields.apply():
+            await self._node.materialized.replace(view.topic_id.bytes, definition)
         if changes:
             await admin.set_topic_configs(view.name, changes)
+        return await fields.list_notices(definition)
 
     async def _define(
-        self, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None, delay_ms: int = 0
-    ) -> tuple[ViewDefinition, Schema]:
+        self,
+        name: str,
+        statement: CreateView,
+        requester: Requester | None,
+        dialect: PostgresDialect | None,
+        delay_ms: int = 0,
+    ) -> tuple[ViewDefinition, Schema, FieldDeclarations]:
+        """Check a statement, and change nothing."""
+        from .declarations import FieldDeclarations
         from .definitions import build_definition  # imports Arrow
         from .replacements import check_windows
 
         delay_ms = _parse_delay_ms(statement.settings.get(DELAY, str(delay_ms)))
         with reject_deep_statements():
-            definition, schema = await build_definition(self._node, self._sql, statement.query, requester, dialect)
-        check_windows(self._node, definition := replace(definition, delay_ms=delay_ms))
-        return definition, schema
+            await (fields := FieldDeclarations(self._node, requester)).plan(self._sql, name, statement.query, dialect)
+            sql = self._sql.with_catalog(fields.preview)
+            definition, schema = await build_definition(fields.preview, sql, statement.query, requester, dialect)
+        check_windows(fields.preview, definition := replace(definition, delay_ms=delay_ms))
+        views = {**self._node.materialized.list_definitions(), name: definition}
+        ids = [topic.topic_id.bytes if topic else b"new" for topic in map(self._node.topics.find, views)]
+        if error := find_limit_error(dict(zip(ids, views.values(), strict=True))):
+            raise error
+        return definition, schema, fields
 
     async def _drop(self, name: str, statement: DropView, requester: Requester | None) -> None:
         self._authorize(requester, name, Operation.DELETE)

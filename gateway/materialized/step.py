@@ -37,6 +37,7 @@ from ..sql.errors import SqlEndedError
 from ..sql.latest_tables import EXPIRED
 from ..sql.service import SqlService
 from .errors import BlockedError, StaleSnapshotError
+from .fractions import check_fractions
 from .lookups import KnownFloors, LookupGuard, find_lookup_change
 from .pins import find_source_change
 from .range_sets import merge_ranges
@@ -329,6 +330,7 @@ class Step:
         times, position = (max(span.first_ms, first_event_ms), span.end_ms), self.position
         warnings = [one for one in result.meta.warnings if one.affects_result and one.problem not in _UPSTREAM_STATES]
         warnings = [one for one in warnings if one.cause != PARTLY_COUNTED]
+        await check_fractions(self._context.node, self._definition, warnings, span)
         # The warnings of a lookup table concern all its records, so they recur in every step.
         joined = [one for one in warnings if one.topic in self._definition.topics[1:]]
         warnings = [one for one in warnings if one not in joined]

@@ -187,11 +187,12 @@ class PostgresConnection:
             finally:
                 metrics.queries_running -= 1
 
-    async def _change_view(self, statement: ViewStatement, dialect: PostgresDialect) -> None:
+    async def _change_view(self, statement: ViewStatement, dialect: PostgresDialect) -> list[str]:
         # DROP plans no query, and needs no Read ACL.
         admission = nullcontext() if isinstance(statement, DropView) else self._admit()
-        with admission, audit_statement(self._services.audit, statement, self._requester):
-            await self._services.views.execute(statement, self._requester, dialect)
+        with admission, audit_statement(self._services.audit, statement, self._requester) as notices:
+            notices.extend(await self._services.views.execute(statement, self._requester, dialect))
+        return [one.message for one in notices]
 
     def _audit_error(self, error: Exception) -> None:
         if isinstance(error, ForbiddenError):

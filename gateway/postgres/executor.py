@@ -41,7 +41,7 @@ INLINE_BYTES_MAX: Final = 1 << 12
 """The largest batch that is encoded on the event loop."""
 RECOVERING_VERBS: Final = frozenset((Verb.COMMIT, Verb.ROLLBACK, Verb.ROLLBACK_TO))
 
-ChangeView = Callable[[ViewStatement, PostgresDialect], Awaitable[None]]
+ChangeView = Callable[[ViewStatement, PostgresDialect], Awaitable[list[str]]]
 _DETAILS: Final = {True: "The result may be affected.", False: "The result is not affected."}
 
 
@@ -170,11 +170,13 @@ class PortalExecutor:
             raise PostgresError(SqlState.NOT_SUPPORTED, f"{verb} takes no parameters. Write the values as literals.")
         self._change_count += 1
         try:
-            await self._change_view(change, self._state.dialect)
+            notices = await self._change_view(change, self._state.dialect)
         except Exception as error:
             # A statement that is cancelled, times out or loses its leader may still be applied.
             self._change_count -= not isinstance(error, TimedOutError | NotLeaderError)
             raise
+        for text in notices:
+            await self.warn(SqlState.WARNING, text)
 
     async def _copy(self, command: Command, values: Sequence[object]) -> int:
         query, options = PreparedStatement(command.value or ""), command.options or {}

@@ -12,6 +12,7 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from copy import copy
 from dataclasses import dataclass, replace
 from datetime import UTC, tzinfo
 from functools import partial
@@ -38,7 +39,7 @@ from store.query.latest_records import select_latest
 
 from ..batched_result import BatchedResult
 from ..history.service import list_used_columns, merge_freshness
-from ..history.snapshots import retry_after_damage, take_snapshots
+from ..history.snapshots import release_snapshots, retry_after_damage, take_snapshots
 from ..history.worker_pool import HistorySettings, HistoryWorkerPool
 from .binder import bind_names
 from .bindings import Binding, HiddenName
@@ -50,6 +51,7 @@ from .engine import SqlEngine
 from .errors import reject_deep_statements
 from .execution import BatchChunk, StatementExecutor, Table, read_chunk
 from .explain import add_scan_summary
+from .fields.attribute_types import NewAttributes
 from .fields.hidden_names import HiddenFields
 from .fields.resolver import FieldResolver
 from .fields.source import MisfitError, get_filtered_plan
@@ -238,6 +240,27 @@ class SqlService:
         with closing(StatementExecutor(self._engine, self._turns)) as executor, reject_deep_statements():
             return await self._parse_statement(text, requester, executor, StatementInputs(None, {}), dialect=dialect)
 
+    async def choose_attributes(
+        self, analyzed: AnalyzedStatement, requester: Requester | None
+    ) -> Mapping[str, NewAttributes]:
+        """Read all records, and return the attributes for a statement's undeclared fields. This changes its tree."""
+        with closing(StatementExecutor(self._engine, self._turns)) as executor:
+            request = _Request(Purpose.DESCRIBE, _make_inputs((), analyzed.dialect), requester, executor)
+            opened = await self._open(analyzed, request)
+            if (fields := opened.draft.fields) is None:
+                return {}
+            whole = await take_snapshots(self._node, dict.fromkeys(opened.snapshots, ALL_TIME), Finality.NO_ATTRIBUTES)
+            try:
+                with fields.explain_errors():
+                    return await executor.run(lambda _: fields.choose_attributes(opened.draft.binding, whole))
+            finally:
+                release_snapshots(whole.values())
+
+    def with_catalog(self, node: NodeApi) -> SqlService:
+        """Return a service that plans and defines statements for the schemas that `node` shows."""
+        (other := copy(self))._node = node  # noqa: SLF001 - the same class
+        return other
+
     async def define(
         self, analyzed: AnalyzedStatement, change: Callable[[Draft, Constants], T], requester: Requester | None
     ) -> tuple[T, str]:
@@ -408,7 +431,11 @@ class SqlService:
             select = partial(select_tables, statement, snapshots, filters)
             statement = await fields.resolve(snapshots, spans, select, executor)
         if snapshots:
-            schemas = {name: snapshots[one].scan_plan.schema for name, one in statement.tables.items() if one in spans}
+            # The catalog may be a preview, whose new attributes no snapshot has.
+            known = {
+                name: one.scan_plan if is_running else self._node.topics.get(name) for name, one in snapshots.items()
+            }
+            schemas = {name: known[one].schema for name, one in statement.tables.items() if one in spans}
         if fields is not None:
             schemas = {name: fields.extend_schema(name, one) for name, one in schemas.items()}
         if fields is not None or any(one is not analyzed.schemas[name] for name, one in schemas.items()):

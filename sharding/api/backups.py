@@ -101,6 +101,7 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
     lookups: tuple[str, ...] = ()
     lookup_sources: tuple[str, ...] = ()
     delay_ms: Count
+    keeps_fractions: bool = False
     position: ViewPosition
     end_offset: Count
 

@@ -91,6 +91,8 @@ class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
     expired_ms: int = TIMESTAMP_MS_MIN
     lookups: tuple[Lookup, ...] = ()
     lookup_sources: tuple[str, ...] = ()
+    keeps_fractions: bool = False
+    """Whether a fraction in a `long` attribute blocks it, instead of counting as mistyped (data format 9)."""
 
     @property
     def topics(self) -> tuple[str, ...]:

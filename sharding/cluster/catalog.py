@@ -38,6 +38,7 @@ from ..topics.configs import (
     HISTORY_REPLICATION,
     REMOTE_STORAGE,
     get_history_replication,
+    has_events,
     has_iceberg_table,
     is_compacted,
     is_restoring,
@@ -46,7 +47,7 @@ from ..topics.configs import (
     needs_colocation,
     parse_topic_schema,
 )
-from ..topics.history_limits import HistoryHold, compute_hold
+from ..topics.history_limits import FOLLOWS_RECORDS, HistoryHold, compute_hold
 from ..topics.materialized_rules import find_limit_error
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
@@ -204,6 +205,12 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
         after = msgspec.structs.replace(self, configs=configs)
         if now_ms is None:
             return after
+        if has_events(configs) != has_events(self.configs):
+            # As the stream's default, this limit outlasts an AlterConfigs request that omits it.
+            if changes.get("history.retention.ms") == str(FOLLOWS_RECORDS):
+                after = msgspec.structs.replace(after, history_retention_ms=FOLLOWS_RECORDS)
+            elif self.history_retention_ms == FOLLOWS_RECORDS:
+                after = msgspec.structs.replace(after, history_retention_ms=-2)
         hold = compute_hold(self, after, changes, self.find_hold(now_ms), now_ms)
         return msgspec.structs.replace(after, history_hold=hold)
 

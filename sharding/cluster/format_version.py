@@ -16,6 +16,7 @@ from raft.tasks import start_service
 
 from ..errors import InvalidConfigError
 from ..topics.configs import HISTORY_REPLICATION, SETTING_FORMATS
+from ..topics.history_limits import FOLLOWS_RECORDS, HOLD_MIN_FORMAT
 from .catalog import Catalog
 from .catalog_commands import RegisterNode, UpgradeFormat
 from .cluster import Cluster
@@ -74,7 +75,8 @@ class FormatVersion:
 
     async def check_settings(self, configs: Mapping[str, str]) -> None:
         """Raise InvalidConfigError for a topic setting that a node of an older release would ignore."""
-        for name, number in SETTING_FORMATS.items():
+        follows = int(configs.get("history.retention.ms", 0)) == FOLLOWS_RECORDS
+        for name, number in [*SETTING_FORMATS.items(), *[("history.retention.ms", HOLD_MIN_FORMAT)] * follows]:
             if name in configs and not await self.wait_for_format(number):
                 raise InvalidConfigError(f"The setting {name} needs data format {number}. Upgrade all nodes first.")
 

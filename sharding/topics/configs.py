@@ -349,8 +349,8 @@ _TIMESPLIT_SETTINGS = (
     _long(
         "history.retention.ms", -2,
         "How long a stream keeps its Parquet files, in ms; -1 means unlimited; -2 means retention.ms if the topic"
-        " sets it, and otherwise unlimited.",
-        minimum=-2, has_effect=True,
+        " sets it, and otherwise unlimited; -3 means retention.ms in any case.",
+        minimum=-3, has_effect=True,
     ),
     _long(
         "history.retention.bytes", -2,

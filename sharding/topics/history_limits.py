@@ -15,6 +15,8 @@ from .configs import get_config, get_int_config
 HOLD_MS: Final = 72 * 3_600_000
 HOLD_MIN_FORMAT: Final = 9
 UNLIMITED: Final = -1
+FOLLOWS_RECORDS: Final = -3
+"""The `history.retention.ms` that follows `retention.ms` even if the topic does not set that. It needs format 9."""
 HISTORY_SETTINGS: Final = ("history.retention.ms", "history.retention.bytes")
 
 Limits = tuple[int, int]
@@ -53,7 +55,7 @@ def compute_history_limits(topic: RetentionSettings, hold: HistoryHold | None = 
     if not _is_expiring(topic):
         return UNLIMITED, UNLIMITED
     if (age_ms := int(configs.get("history.retention.ms", topic.history_retention_ms))) < UNLIMITED:
-        age_ms = int(configs.get("retention.ms", UNLIMITED))
+        age_ms = int(configs.get("retention.ms", topic.retention_ms if age_ms == FOLLOWS_RECORDS else UNLIMITED))
     if (size_bytes := get_int_config(configs, "history.retention.bytes")) < UNLIMITED:
         size_bytes = get_int_config(configs, "retention.bytes")
     held_ms, held_bytes = (None, None) if hold is None else hold.limits
@@ -77,7 +79,7 @@ def compute_hold(
     old, new = compute_history_limits(before), compute_history_limits(after)
     for at, name in enumerate(HISTORY_SETTINGS):
         is_lowered = _is_shorter(_read_retention(after)[at], _read_retention(before)[at])
-        if (text := changes.get(name)) is not None and int(text) >= UNLIMITED:
+        if (text := changes.get(name)) is not None and (int(text) >= UNLIMITED or int(text) == FOLLOWS_RECORDS):
             held[at] = None
         elif _is_shorter(new[at], old[at]) and not is_lowered:
             until_ms, held[at] = max(until_ms, now_ms + HOLD_MS), compute_history_limits(before, hold)[at]

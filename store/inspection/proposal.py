@@ -20,7 +20,15 @@ from ..model.time_formats import TimeFormat, infer_time_format
 from ..model.timestamps import parse_timestamp_ms
 from .causes import Unreadable
 from .documents import as_number, is_declarable, parse_number, to_printable
-from .field_inference import AGREEMENT_MIN, FoundField, find_fields, guess_field, has_time_name, is_document
+from .field_inference import (
+    AGREEMENT_MIN,
+    FoundField,
+    find_fields,
+    guess_field,
+    has_identifier_name,
+    has_time_name,
+    is_document,
+)
 from .fix_commands import (
     LINE_FORMAT_OPTIONS,
     choose_time_format,
@@ -117,6 +125,7 @@ def propose(
     unreadable = [one for one in map(sample.read, rows) if isinstance(one, Unreadable)]
     found = [one for one in find_fields(sample) if one.values and _FAUST_METADATA not in one.field.path.steps]
     found = [one._replace(field=_as_text(one.field)) if _rounds_integers(sample, one) else one for one in found]
+    found = [*map(_widen_zeros, found)]
     headers = [_read_header(sample, rows, name) for name in _CLOUD_EVENT_ATTRIBUTES]
     header_fields = [FoundField(Field(AttributeType.STRING, path), values) for path, values in headers if values]
     attributes, omitted = _name_attributes(schema, [*found, *header_fields])
@@ -238,6 +247,14 @@ def _rounds_integers(sample: Sample, found: FoundField) -> bool:
     schema = Schema.of({"digits": declaration}).with_lines(is_read=sample.reads_lines)
     texts = sample.decode(schema).columns["digits"].dictionary or ()
     return any(_LONG_INTEGER.fullmatch(one) and Decimal(one) != Decimal(float(one)) for one in texts)
+
+
+def _widen_zeros(found: FoundField) -> FoundField:
+    """Zeros do not show that a number is whole, because many producers write 0.0 as 0."""
+    field, values, stated = found
+    is_guess = stated is None and field.kind is AttributeType.LONG and not has_identifier_name(field.path)
+    is_open = is_guess and not any(as_number(one) or parse_number(one) for one in values)
+    return found._replace(field=replace(field, kind=AttributeType.DOUBLE)) if is_open else found
 
 
 def _has_text_too(found: FoundField) -> bool:

@@ -56,10 +56,10 @@ class ViewNode:
         return await task
 
     async def execute(self, text, requester=ANYONE):
-        await self.views.execute(parse_view_statement(text), requester)
+        return await self.views.execute(parse_view_statement(text), requester)
 
     async def define(self, query, name="v", requester=ANYONE):
-        await self.execute(f"CREATE OR REPLACE MATERIALIZED VIEW {name} AS {query}", requester)
+        return await self.execute(f"CREATE OR REPLACE MATERIALIZED VIEW {name} AS {query}", requester)
 
     def make_context(self, name="v"):
         definition = self.node.materialized.list_definitions()[name]

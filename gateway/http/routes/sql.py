@@ -149,11 +149,12 @@ class SqlEndpoint:
 
         if self._views is None:
             raise SqlMissingError
-        with audit_statement(self._audit, statement, requester):
-            await self._views.execute(statement, requester)
+        with audit_statement(self._audit, statement, requester) as notices:
+            notices.extend(await self._views.execute(statement, requester))
         meta = ResultMetadata(
-            as_of="", watermark_ms=None, live_splits=0, historic_splits=0, served_by=self._node_id, plan={}
-        )
+            as_of="", watermark_ms=None, live_splits=0, historic_splits=0, served_by=self._node_id, plan={},
+            warnings=notices,
+        )  # fmt: skip
         return Rows(schema=pa.schema([]), batches=_yield_nothing(), meta=meta)
 
     async def _read_statement(self, request: Request) -> tuple[str, Parameters]:

@@ -30,7 +30,7 @@ function formatValue(name, value) {
 /** Return what is lost once a setting has this value, or null if nothing is. */
 function describeLoss(name, value) {
   const limit = explainValue(name, value) || `${value} ${name.endsWith(".ms") ? "ms" : "bytes"}`, isLimit = /^(\+?\d+|-0+)$/.test(value) && value !== LONG_MAX;
-  if (name.startsWith("history.retention.") && value === "-2") return `Parquet files will be deleted according to ${name.replace("history.", "")}.`;
+  if (name.startsWith("history.retention.") && ["-2", "-3"].includes(value)) return `Parquet files will be deleted according to ${name.replace("history.", "")}.`;
   if (name === "cleanup.policy") {
     return [value.includes("compact") && "Compaction will delete all but the newest record of each key.", value.includes("delete") && "Retention will delete old records, even the newest record of a key."].filter(Boolean).join(" ") || null;
   }

@@ -96,8 +96,8 @@ export function open({ own, tracks, below }, onFail) {
   /** Create or drop a materialized view. The node completes the statement in any case, so it cannot be stopped. */
   async function change(text) {
     showNote("Running…");
-    await callApi("/sql", { method: "POST", body: { q: text } }).finally(() => showNote(""));
-    showNote("Done.");
+    const { meta } = await callApi("/sql", { method: "POST", body: { q: text } }).finally(() => showNote(""));
+    showNote(["Done.", ...(meta.warnings ?? []).map((one) => one.message)].join(" "));
   }
 
   async function execute(text) {

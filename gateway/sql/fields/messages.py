@@ -42,13 +42,16 @@ _CASTS: Final = {
 }
 
 
+def to_attribute(decoder: RecordDecoder, field: Field) -> Field:
+    """An attribute has one unit for its numbers and for its precision."""
+    unit = decoder.fidelities[field.path].number_unit if field.kind is AttributeType.TIMESTAMP else None
+    return replace(field, unit=unit or field.unit)
+
+
 def make_command(decoder: RecordDecoder, fields: Mapping[str, Field]) -> str | None:
     """Return the command that declares these fields, or None if the topic's schema cannot have them."""
-    topic, declarations = decoder.topic, dict[str, str]()
-    for name, one in fields.items():
-        # An attribute has one unit for its numbers and for its precision.
-        unit = decoder.fidelities[one.path].number_unit if one.kind is AttributeType.TIMESTAMP else None
-        declarations[name] = declare(name, replace(one, unit=unit or one.unit))
+    topic = decoder.topic
+    declarations = {name: declare(name, to_attribute(decoder, one)) for name, one in fields.items()}
     try:
         alter_schema(topic.schema, declarations, should_expand_names=True)
     except InvalidSchemaError:

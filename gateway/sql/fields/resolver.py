@@ -25,6 +25,7 @@ from ..column_hints import find_unknown_name
 from ..execution import StatementExecutor
 from ..statement import Statement
 from ..syntax_tree import fold_name
+from .attribute_types import NewAttributes, choose_attributes, iter_summed
 from .decoder import RecordDecoder, add_attributes
 from .fidelity import Fidelity
 from .messages import (
@@ -139,6 +140,16 @@ class FieldResolver:
         """Return, for each topic whose fields the statement uses, a warning with the command that declares them."""
         fields = {topic: self._list_topic_fields(topic) for topic in self._searches}
         return [warn_slow(self._searches[topic].decoder, one) for topic, one in fields.items() if one]
+
+    def choose_attributes(self, binding: Binding, whole: Mapping[str, StreamSnapshot]) -> dict[str, NewAttributes]:
+        """Return, by topic, the attributes that replace the statement's fields. Blocks. Raises: InvalidQueryError."""
+        (statement, columns), found = self._rewritten, dict[str, NewAttributes]()
+        sums = [*iter_summed(binding, is_postgresql=statement.is_postgresql)]
+        for topic in filter(self._list_used_names, self._searches):
+            tables, scan = self._list_tables(topic), whole[topic].scan_plan
+            summed = [columns[table][one] for table, one in sums if table in tables and one in columns[table]]
+            found[topic] = choose_attributes(self._searches[topic], scan, self._list_used_names(topic), summed)
+        return found
 
     @contextmanager
     def explain_errors(self) -> Generator[None]:

@@ -40,8 +40,8 @@ async def test_short_names_mean_attributes_only_in_an_envelope(tmp_path):
         }.items():
             with pytest.raises(InvalidQueryError, match=hint):
                 await one.query(text)
-        with pytest.raises(InvalidQueryError, match="lacks op"):
-            await one.define("SELECT _ts, op FROM plain")
+        await one.define("SELECT _ts, op FROM plain", "outer_ops")
+        assert one.make_context("outer_ops").definition.pins["op"] == "op=string"
         await one.define("SELECT _ts, op, after.n AS n FROM c WHERE after.n > 1")
         assert "payload.after.n" in one.make_context().definition.pins
         await one.close_before(10, "c")
