@@ -12,6 +12,7 @@ from gateway.materialized.lookups import list_notices
 from sharding.access.interfaces import AclFilter, Operation
 from sharding.api.topics import NewTopic
 from sharding.errors import ForbiddenError, OffsetNotAvailableError
+from sharding.shards.commands.splits import RaiseLogStart
 from sharding.topics.configs import schema_configs
 from store.errors import InvalidQueryError, RegistryAwayError
 from store.model.events import Record
@@ -242,3 +243,20 @@ async def test_a_step_waits_for_the_writer_schemas_of_a_table_and_a_join_for_the
         monkeypatch.setattr(one.node.topic_admin, "supports_view_zones", AsyncMock(return_value=False))
         with pytest.raises(InvalidQueryError, match="data format 9"):
             await one.define(query)
+
+
+async def test_a_compacted_table_blocks_when_a_key_expires_but_not_when_a_client_deletes_it(tmp_path):
+    async with view_node(tmp_path) as one:
+        await create_table(one, {"cleanup.policy": "compact,delete", "retention.ms": "999999999"})
+        await put(one, {1: "new"})
+        await one.define(f"/* postgres_dialect=postgresql TimeZone=Asia/Tokyo */ {NAMES} / 2")
+        await one.catch_up()
+        shard, _ = one.node.shard_access.get_shard_and_chain(topic_id := one.node.topics.get("z").topic_id.bytes, 0)
+        for start in (1, 2):
+            await shard.submit(RaiseLogStart(topic_id, 0, start, is_deletion=start == 2))
+            assert await look_up(one, start, key=3) == "new"
+        await shard.submit(RaiseLogStart(topic_id, 0, 3))
+        with pytest.raises(BlockedError, match="lost keys") as caught:
+            await look_up(one, 3)
+        await run_command(one, str(caught.value))
+        assert one.node.topic_admin.describe_retention(one.node.topics.get("z")).records.age_ms == -1
