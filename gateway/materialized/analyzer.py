@@ -36,7 +36,7 @@ from ..sql.tables import TopicColumn
 from . import joins
 from .errors import UnsupportedQueryError
 from .step_sql import ORDER_COLUMNS, PREFERENCE, RANGE, RESERVED_PREFIX
-from .windows import find_grid
+from .windows import SourceWindow, find_grid
 
 PATTERN_TABLE: Final = f"{RESERVED_PREFIX}matches"
 STORED_BUILT_INS: Final = ("_ts", "_key")
@@ -127,7 +127,9 @@ def _check_calls(select: Json, text: str) -> None:
         raise _make_unstable_error(f"{min(unstable)}()")
 
 
-def rewrite_query(source: str, clause: MatchClause | None, draft: Draft, constants: Constants) -> RewrittenQuery:
+def rewrite_query(
+    source: str, clause: MatchClause | None, draft: Draft, constants: Constants, *, window: SourceWindow
+) -> RewrittenQuery:
     """Classify a valid statement that has passed `check_form`, and add the placeholders to its tree, in place."""
     select = get_root(draft.tree)
     if not (queries := draft.binding.queries):
@@ -153,7 +155,7 @@ def rewrite_query(source: str, clause: MatchClause | None, draft: Draft, constan
         lookups[topic] = joins.list_names(table, draft.binding).union(lookups.get(topic, ()))
         _rename_table(table, topic + LATEST_SUFFIX)
     select["select_list"] = [one.expression | {"alias": one.name} for one in items]
-    kind, time_column, grid = _classify(select, items, scope, constants)
+    kind, time_column, grid = _classify(select, items, scope, constants, window)
     if clause is not None and kind is not QueryKind.ROW:
         raise UnsupportedQueryError("GROUP BY or DISTINCT on a pattern", "it does one of these at a time", _CHAIN)
     if kind is QueryKind.DEDUPLICATION:
@@ -238,7 +240,7 @@ def _check_names(select: Json, scope: Scope) -> None:
 
 
 def _classify(
-    select: Json, items: Sequence[SelectItem], scope: Scope, constants: Constants
+    select: Json, items: Sequence[SelectItem], scope: Scope, constants: Constants, window: SourceWindow
 ) -> tuple[QueryKind, str, TimeGrid]:
     modifiers, groups = get_nodes(select, "modifiers"), get_nodes(select, "group_expressions")
     if select.get("aggregate_handling") != "STANDARD_HANDLING":
@@ -246,7 +248,7 @@ def _classify(
     if groups or "having" in select or any(map(is_aggregate, walk(select))):
         if modifiers:
             raise UnsupportedQueryError("DISTINCT with GROUP BY", "it does one of these at a time", _CHAIN)
-        return QueryKind.WINDOW, *find_grid([_resolve(one, scope) for one in groups], items, scope, constants)
+        return QueryKind.WINDOW, *find_grid([_resolve(one, scope) for one in groups], items, scope, constants, window)
     targets = (_resolve(one, scope) for each in modifiers for one in get_nodes(each, "distinct_on_targets"))
     if modifiers and not any(_is_column(one, "_ts", scope) for one in targets):
         raise UnsupportedQueryError(

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from sharding.access.interfaces import ANONYMOUS, Requester
-from sharding.api.materialized import ZONE_MIN_FORMAT, ZONE_PREFIX, ViewDefinition
+from sharding.api.materialized import ZONE_MIN_FORMAT, ZONE_PREFIX, QueryKind, ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.topics.configs import is_compacted
@@ -28,6 +28,7 @@ from .pins import pin_names
 from .rows import declare_attributes
 from .statements import DIALECT_COMMENT
 from .step_sql import format_range_query
+from .windows import SourceWindow
 
 _ONLY_DECLARED: Final = "A materialized view needs an attribute for each field."
 
@@ -51,8 +52,12 @@ async def build_definition(
     if clause is not None or source.schema is None or analyzed.binding.references or analyzed.statement.latest:
         await _check_declared(sql, source, text, requester, dialect)
     pattern = clause and check_pattern(clause, source.name, source.schema)
-    change = partial(rewrite_query, source.name, clause)
+    change = partial(rewrite_query, source.name, clause, window=_find_source_window(node, source))
     (query, names, json_columns, lookups), template = await sql.define(analyzed, change, requester)
+    if query.grid.needs_format_9 and not await node.topic_admin.supports_view_zones():
+        raise InvalidQueryError(
+            f"Windows in a time zone and shifted months need data format {ZONE_MIN_FORMAT}. Upgrade all nodes first."
+        )
     if dialect is not None and dialect.zone is not UTC:
         if not await node.topic_admin.supports_view_zones():
             raise InvalidQueryError(
@@ -109,6 +114,14 @@ def _list_lookup_sources(node: NodeApi, lookups: Collection[str], upstream: View
     for one in filter(None, map(node.materialized.list_definitions().get, lookups)):
         names.update(one.topics, one.former_sources, one.indirect_sources, one.lookup_sources)
     return tuple(sorted(names))
+
+
+def _find_source_window(node: NodeApi, source: Topic) -> SourceWindow:
+    if (upstream := node.materialized.list_definitions().get(source.name)) is None or source.schema is None:
+        return SourceWindow()
+    query, columns = upstream.query, {key: column for column, key in source.schema.keys.items()}
+    grid = query.grid if query.kind is QueryKind.WINDOW else None
+    return SourceWindow(columns.get(query.time_column, query.time_column), grid)
 
 
 async def _find_source(

@@ -29,7 +29,7 @@ def check_windows(node: NodeApi, definition: ViewDefinition) -> None:
     if upstream and query.kind is QueryKind.WINDOW and not consists_of(query.grid, upstream.query.grid):
         raise InvalidQueryError(
             f"Each window must consist of whole windows of the materialized view {source.name!r}. Use a multiple of"
-            " its width, with the same origin."
+            " its width, with the same origin and time zone."
         )
 
 

@@ -11,7 +11,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from sharding.api.materialized import StepQuery
+from sharding.api.materialized import QueryKind, StepQuery
 from sharding.topics.batch_builder import RecordColumns, build_batches
 from store.errors import InvalidQueryError
 from store.model.declarations import Declaration
@@ -19,10 +19,12 @@ from store.model.events import TimeRange
 from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType
 from store.model.schema import Schema
+from store.model.timestamps import format_timestamp_ms
 
 from ..files.time_json import format_timestamps
 from ..json_columns import encode_objects
 from .step_sql import END_MS, FIRST_MS, ORDER_COLUMNS, read_zone
+from .time_grids import is_window_start
 
 _ARROW_TYPES: Final = {
     AttributeType.LONG: pa.int64(),
@@ -105,6 +107,11 @@ def convert_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Sch
     times = table[query.time_column].cast(pa.timestamp("ms")).cast(pa.int64()).to_numpy().tolist()
     if not span.first_ms <= times[0] <= times[-1] < span.end_ms:
         raise InvalidQueryError("The query has returned a row whose time is outside the range of its step.")
+    if query.kind is QueryKind.WINDOW and (odd := [one for one in {*times} if not is_window_start(query.grid, one)]):
+        raise InvalidQueryError(
+            f"The window at {format_timestamp_ms(min(odd))} does not follow the known rules of its time zone. Exclude"
+            " that time with WHERE."
+        )
     columns = {name: _convert(name, table[name].combine_chunks(), kind) for name, kind in schema.members.items()}
     doubles = (one for one in columns.values() if one.type == pa.float64())
     non_finite_count = sum(pc.is_finite(one).false_count for one in doubles)

@@ -27,11 +27,20 @@ class QueryKind(StrEnum):
 
 
 class TimeGrid(msgspec.Struct, array_like=True, frozen=True):
-    """Consecutive windows in UTC: of `months` counted from 1970, or else of `width_ms` counted from `origin_ms`."""
+    """Consecutive windows of `months`, or else of `width_ms`, in the local time of an IANA `zone` or else in UTC.
+
+    One of them begins `origin_months` and `origin_ms` after the start of 1970.
+    """
 
     width_ms: int = 1
     origin_ms: int = 0
     months: int = 0
+    origin_months: int = 0
+    zone: str = ""
+
+    @property
+    def needs_format_9(self) -> bool:
+        return bool(self.zone or (self.months and (self.origin_months or self.origin_ms)))
 
 
 class StepQuery(msgspec.Struct, array_like=True, frozen=True, kw_only=True):

@@ -74,10 +74,10 @@ def _is_valid(saved: SavedView) -> bool:
     query, grid, position = saved.query, saved.query.grid, saved.position
     tallies = [one for one in astuple(position) if isinstance(one, Tally)]
     counts = [grid.width_ms - 1, grid.months, query.lookback_ms, *position.offsets, *(one.count for one in tallies)]
-    times = [grid.origin_ms, *(one for one in astuple(position) if isinstance(one, int))]
+    times = [grid.origin_ms, grid.origin_months, *(one for one in astuple(position) if isinstance(one, int))]
     times += [ms for one in tallies for ms in (one.first_ms, one.end_ms)]
     texts = saved.text, saved.source, *saved.other_sources, *saved.indirect_sources, query.time_column, *query.columns
-    texts += saved.lookups + saved.lookup_sources
+    texts += (grid.zone, *saved.lookups, *saved.lookup_sources)
     return (
         all(0 <= one < 1 << 62 for one in counts)
         and all(TIMESTAMP_MS_MIN <= one <= TIMESTAMP_MS_MAX for one in times)

@@ -296,8 +296,9 @@ class BackupService:
 
     async def load_view(self, name: str, saved: SavedView, owner: str, restore_id: str = "") -> None:
         """Make a topic a suspended materialized view. The position's offsets are kept if it has the source's id."""
-        needed = ZONE_MIN_FORMAT if saved.lookups or saved.lookup_sources else MATERIALIZED_MIN_FORMAT
-        if not await self._formats.wait_for_format(needed):
+        is_newer = saved.lookups or saved.lookup_sources
+        is_newer = is_newer or saved.query.grid.needs_format_9
+        if not await self._formats.wait_for_format(ZONE_MIN_FORMAT if is_newer else MATERIALIZED_MIN_FORMAT):
             raise InvalidRequestError("Materialized views cannot be restored until all nodes are upgraded.")
         record = await self._find_restoring_topic(name, restore_id)
         shard, _ = self._find_led_partition(record, 0)

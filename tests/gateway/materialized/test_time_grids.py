@@ -20,6 +20,13 @@ WINDOWS = (
     "time_bucket(INTERVAL 3 days, _ts, 'UTC')",
     "time_bucket(INTERVAL 1 day, _ts, TIMESTAMPTZ '2020-01-01 06:00:00+02')",
     "date_bin(INTERVAL 13 days, _ts)",
+    "time_bucket(INTERVAL 7 months, _ts)",
+    "time_bucket(INTERVAL 1 year, _ts, INTERVAL 3 months)",
+    "time_bucket(INTERVAL 1 month, _ts, INTERVAL '-6 hours')",
+    "time_bucket(INTERVAL 5 hours, _ts, 'Asia/Kolkata')",
+    "time_bucket(INTERVAL 3 days, _ts, 'America/New_York')",
+    "time_bucket(INTERVAL 3 months, _ts, 'Australia/Lord_Howe')",
+    "date_trunc('day', _ts - INTERVAL 6 hours) + INTERVAL 6 hours",
 )
 
 

@@ -188,9 +188,6 @@ async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypa
         ):
             await node.catch_up(name)
             assert await node.query(f"SELECT _ts, n FROM {name} ORDER BY 1") == [*expected]
-        for unit, zone in (("day", "Europe/Berlin"), ("hour", "Asia/Kolkata")):
-            with pytest.raises(InvalidQueryError, match="time_bucket"):
-                await create("other", windows.format(unit), zone)
         with pytest.raises(InvalidQueryError, match="TIMESTAMPTZ"):
             await create("other", "SELECT _ts, _ts::date AS d FROM e")
         await create("quarters", windows.replace("date_trunc", "time_bucket").format("15 minutes"), "Asia/Kolkata")
