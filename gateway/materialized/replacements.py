@@ -1,19 +1,43 @@
-"""Checks that a definition fits its source, and that it can replace an earlier one."""
+"""Checks that a definition fits its source, and replaces an earlier one without changing a stored value."""
 
-from typing import Final
+import dataclasses
+import re
+from collections.abc import Mapping
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Final, NamedTuple
 
+import anyio
 from msgspec.structs import replace
 
-from sharding.api.materialized import QueryKind, ViewDefinition
+from sharding.access.interfaces import Operation, Requester, ResourceType
+from sharding.api.materialized import ZONE_MIN_FORMAT, ZONE_PREFIX, QueryKind, ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
+from sharding.errors import ShardingError
 from sharding.streams.runs.retention import HistoryBounds
-from store.errors import InvalidQueryError
+from sharding.topics.configs import parse_topic_schema, schema_configs
+from store.errors import InvalidQueryError, StoreError
+from store.model.declarations import Declaration
+from store.model.field_paths import FieldPath
+from store.model.fields import AttributeType
 from store.model.schema import Schema
 
+from ..sql.postgres.dialect import PostgresDialect
+from ..sql.quoting import quote_name
+from ..sql.service import SqlService
+from ..sql.tables import list_columns
+from .definitions import build_definition
+from .pins import find_source_change, pin_names
 from .time_grids import compute_longest_ms, consists_of
 
 FORMER_SOURCES_MAX: Final = 256
+_LOSSES: Final = {
+    (AttributeType.LONG, AttributeType.DOUBLE): "{0}::DOUBLE::HUGEINT <> {0}",
+    (AttributeType.TIMESTAMP_US, AttributeType.TIMESTAMP_NS): "year({0}) NOT BETWEEN 1678 AND 2261",
+}
+"""The ways to widen a type, each with a condition for the values that it would change."""
+_WIDENING: Final = "A statement is widening a column. If that has failed, run CREATE OR REPLACE MATERIALIZED VIEW."
 
 
 def check_windows(node: NodeApi, definition: ViewDefinition) -> None:
@@ -33,10 +57,109 @@ def check_windows(node: NodeApi, definition: ViewDefinition) -> None:
         )
 
 
-def make_replacement(view: Topic, before: ViewDefinition, after: ViewDefinition, schema: Schema) -> ViewDefinition:
+class Replacement(NamedTuple):
+    """`schema` is the new value of that topic setting, if it changes. `widened` has the new types of columns."""
+
+    view: Topic
+    before: ViewDefinition
+    after: ViewDefinition
+    schema: str
+    widened: Mapping[str, AttributeType]
+
+
+async def plan_replacement(
+    node: NodeApi, sql: SqlService, view: Topic, before: ViewDefinition, defined: tuple[ViewDefinition, Schema]
+) -> Replacement:
+    """Check a replacement without changing anything. Raises: InvalidQueryError, InvalidConfigError."""
+    (after, wanted), stored = defined, view.schema
+    assert stored is not None, "A materialized view always has a schema."
+    after = _make_version(view, before, after)
+    if (schema := _extend_schema(view.name, stored, wanted)).declared() == stored.declared():
+        return Replacement(view, before, after, "", {})
+    if not await node.topic_admin.supports_view_zones():
+        raise InvalidQueryError(f"A change of columns needs data format {ZONE_MIN_FORMAT}. Upgrade all nodes first.")
+    text = schema_configs(schema)["schema"]
+    changed = dataclasses.replace(view, schema=parse_topic_schema({**view.configs, "schema": text}))
+    for pins in (one.pins for one in node.materialized.list_definitions().values() if one.source == view.name):
+        for name in (name for name, pin in pin_names(changed, pins).items() if pin and not pins[name]):
+            raise InvalidQueryError(
+                f"The new column {name!r} would hide an alias in a materialized view that builds on {view.name!r}."
+                " Choose another name with AS."
+            )
+    kinds = schema.attributes
+    widened = {
+        one.name: kinds[one.stored] for one in list_columns(stored) if (one.kind, kinds.get(one.stored)) in _LOSSES
+    }
+    await _check_values(sql, replacement := Replacement(view, before, after, text, widened))
+    return replacement
+
+
+async def apply_replacement(node: NodeApi, sql: SqlService, replacement: Replacement) -> None:
+    """Store the definition together with its schema. Raises: InvalidQueryError, ChangedMeanwhileError."""
+    view, before, after, schema, widened = replacement
+    store = partial(node.materialized.replace, view.topic_id.bytes)
+    with anyio.CancelScope(shield=True):
+        if widened and not before.suspension:
+            # The former query could otherwise write a value that the check has not seen.
+            await store(replace(before, version=after.version, suspension=_WIDENING))
+            after = replace(after, version=after.version + 1)
+            try:
+                await _check_values(sql, replacement)
+            except BaseException:
+                await store(replace(before, version=after.version))
+                raise
+        await store(after, schema)
+
+
+async def widen_dependents(node: NodeApi, sql: SqlService, former: Topic, requester: Requester | None) -> None:
+    """Replace the materialized views that a change of their source has blocked. On an error, they stay blocked."""
+    for name, before in node.materialized.list_definitions().items():
+        if before.source_id != former.topic_id.bytes or before.suspension or find_source_change(before, former):
+            continue
+        with suppress(StoreError, ShardingError):
+            # A new version would also accept the keys that a lookup table has lost, which only the user may do.
+            if before.lookups or not find_source_change(before, node.topics.get(former.name)):
+                continue
+            for operation in (Operation.ALTER, Operation.WRITE):
+                if requester is not None:
+                    node.access.require_allowed(requester, operation, ResourceType.TOPIC, name)
+            view, zone = node.topics.get(name), re.match(f"{ZONE_PREFIX}(.+)", before.query.template)
+            dialect = zone and PostgresDialect("", {"TimeZone": zone[1]})
+            after, schema = await build_definition(node, sql, before.text, requester, dialect)
+            after = replace(before, query=after.query, pins=after.pins)
+            await apply_replacement(node, sql, await plan_replacement(node, sql, view, before, (after, schema)))
+            await widen_dependents(node, sql, view, requester)
+
+
+def _extend_schema(view: str, stored: Schema, wanted: Schema) -> Schema:
+    """Existing columns keep their names and their order, and new ones follow."""
+    kinds, declarations = wanted.members, dict[str, str]()
+    for column, old in stored.attributes.items():
+        new = kinds.pop(key := stored.key_of(column), None)
+        if new is None or (new is not old and (old, new) not in _LOSSES):
+            raise InvalidQueryError(
+                f"The materialized view {view!r} keeps its rows, so OR REPLACE cannot change the column {key!r} from"
+                f" {old} to {new or 'absent'}. Cast it, or NULL, to its former type, and add another column."
+            )
+        declarations[key] = Declaration(new, path=FieldPath((key,)), column=column).text
+    return Schema.of(declarations | {key: Declaration(one, path=FieldPath((key,))).text for key, one in kinds.items()})
+
+
+async def _check_values(sql: SqlService, replacement: Replacement) -> None:
+    view, conditions = replacement.view.name, {new: text for (_, new), text in _LOSSES.items()}
+    for name, kind in replacement.widened.items():
+        text = f"SELECT 1 FROM {quote_name(view)} WHERE {conditions[kind].format(quote_name(name))} LIMIT 1"  # noqa: S608 - the names are quoted
+        async with aclosing((await sql.query(text, (), None)).batches) as batches:
+            if [one async for one in batches if len(one)]:
+                raise InvalidQueryError(
+                    f"The column {name!r} of the materialized view {view!r} has a value that the type {kind} would"
+                    " change. Select it with a cast to its former type, and give the new values another name."
+                )
+
+
+def _make_version(view: Topic, before: ViewDefinition, after: ViewDefinition) -> ViewDefinition:
     """Return `after` as the next version. Raises InvalidQueryError unless its rows can follow the existing ones."""
     old, new = before.query, after.query
-    columns = {} if view.schema is None else view.schema.declared()
     changes = {
         f"kind ({old.kind})": old.kind != new.kind,
         "window": old.grid != new.grid or old.time_column != new.time_column,
@@ -46,13 +169,6 @@ def make_replacement(view: Topic, before: ViewDefinition, after: ViewDefinition,
         raise InvalidQueryError(
             f"OR REPLACE keeps the rows of the materialized view {view.name!r}, so it cannot change its"
             f" {' or its '.join(changed)}. Create one with another name, or drop this one first."
-        )
-    wanted = schema.declared()
-    for name in (one for one in (*columns, *wanted) if columns.get(one) != wanted.get(one)):
-        raise InvalidQueryError(
-            f"OR REPLACE keeps the rows of the materialized view {view.name!r}, so it cannot change the column"
-            f" {name!r} from {columns.get(name, 'absent')} to {wanted.get(name, 'absent')}. Select the same columns,"
-            " with a cast or * EXCLUDE (...) if necessary, or create one with another name."
         )
     former = tuple(sorted({*before.former_sources, before.source} - {after.source}))
     indirect = tuple(sorted({*before.indirect_sources, *after.indirect_sources}))

@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from sharding.api.materialized import QueryKind, StepQuery
 from sharding.topics.batch_builder import RecordColumns, build_batches
+from store.encoding.compression import Compression, compress
 from store.errors import InvalidQueryError
 from store.model.declarations import Declaration
 from store.model.events import TimeRange
@@ -20,12 +21,14 @@ from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType
 from store.model.schema import Schema
 from store.model.timestamps import format_timestamp_ms
+from store.records.batches import HEADER_BYTES, assemble_batch, read_header
 
 from ..files.time_json import format_timestamps
 from ..json_columns import encode_objects
 from .step_sql import END_MS, FIRST_MS, ORDER_COLUMNS, read_zone
 from .time_grids import is_window_start
 
+SLICE_BYTES: Final = 2 << 20
 _ARROW_TYPES: Final = {
     AttributeType.LONG: pa.int64(),
     AttributeType.DOUBLE: pa.float64(),
@@ -46,6 +49,13 @@ class ConvertedRows(NamedTuple):
 
     def encode_values(self) -> list[bytes | None]:
         return encode_objects(self.columns, _encode_values)
+
+
+class BatchSizes(NamedTuple):
+    """All batches are compressed if together they have more than `plain_bytes_max`."""
+
+    batch_bytes_max: int
+    plain_bytes_max: int
 
 
 class EncodedRows(NamedTuple):
@@ -119,10 +129,28 @@ def convert_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Sch
     return ConvertedRows(times, record_keys, columns, non_finite_count)
 
 
-def encode_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Schema, bytes_max: int) -> EncodedRows:
-    """Sort the rows of a time range, and encode them in batches of `bytes_max`. Blocks. Raises: InvalidQueryError."""
-    rows = convert_rows(table, span, query, schema)
-    records, non_finite_count = RecordColumns(rows.encode_values(), rows.keys, rows.times), rows.non_finite_count
+def encode_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Schema, sizes: BatchSizes) -> EncodedRows:
+    """Sort the rows of a time range, and encode them in batches. Blocks. Raises: InvalidQueryError."""
+    times, keys, columns, non_finite_count = convert_rows(table, span, query, schema)
+    batches, size_bytes, compressed_count = list[memoryview](), 0, 0
+    # JSON repeats the names in each row, so only a slice is held in that form.
+    count = 1 + SLICE_BYTES // (table.nbytes // len(times) + len(repr([*columns])))
+    for rows in (slice(first, first + count) for first in range(0, len(times), count)):
+        values = encode_objects({name: pa.concat_arrays([one[rows]]) for name, one in columns.items()}, _encode_values)
+        built = _build_batches(RecordColumns(values, keys and keys[rows], times[rows]), sizes.batch_bytes_max)
+        batches += built
+        if (size_bytes := size_bytes + sum(map(len, built))) > sizes.plain_bytes_max:
+            batches[compressed_count:], compressed_count = map(_compress, batches[compressed_count:]), len(batches)
+    return EncodedRows(batches, non_finite_count)
+
+
+def _compress(batch: memoryview) -> memoryview:
+    header = read_header(batch)._replace(attributes=Compression.GZIP)
+    body = compress(Compression.GZIP, batch[HEADER_BYTES:], is_fast=True)
+    return min(batch, memoryview(assemble_batch(header, body)), key=len)
+
+
+def _build_batches(records: RecordColumns, bytes_max: int) -> list[memoryview]:
     built = build_batches(records, {0: range(len(records))}, 0, bytes_max)
     for _, error in built.rejected:
         raise InvalidQueryError(str(error))
@@ -130,7 +158,7 @@ def encode_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Sche
         raise InvalidQueryError(
             f"A row has {size_bytes} bytes, but max.message.bytes of the materialized view is {bytes_max}."
         )
-    return EncodedRows([one.content for one in built.batches], non_finite_count)
+    return [one.content for one in built.batches]
 
 
 def _convert(name: str, column: "pa.Array[Any]", kind: AttributeType) -> "pa.Array[Any]":

@@ -102,7 +102,7 @@ class MaterializedViews:
     async def _replace(
         self, view: Topic, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
     ) -> list[TopicWarning]:
-        from .replacements import make_replacement
+        from .replacements import apply_replacement, plan_replacement, widen_dependents
 
         admin, before = self._node.topic_admin, self._node.materialized.list_definitions()[view.name]
         self._authorize(requester, view.name, Operation.ALTER, Operation.WRITE)
@@ -123,9 +123,10 @@ class MaterializedViews:
                 f" meaning, {f'write {comment[0].strip()} after AS' if comment else 'SET postgres_dialect = duckdb'}."
             )
         definition, schema, fields = await self._define(view.name, statement, requester, dialect, before.delay_ms)
-        definition = make_replacement(view, before, definition, schema)
+        replacement = await plan_replacement(self._node, self._sql, view, before, (definition, schema))
         async with fields.apply():
-            await self._node.materialized.replace(view.topic_id.bytes, definition)
+            await apply_replacement(self._node, self._sql, replacement)
+        await widen_dependents(self._node, self._sql, view, requester)
         if changes:
             await admin.set_topic_configs(view.name, changes)
         return await fields.list_notices(definition)

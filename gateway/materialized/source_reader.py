@@ -16,7 +16,7 @@ from sharding.streams.as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_query_t
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
 from store.limits.nonblocking import WouldWaitError, without_waiting
-from store.model.events import TIMESTAMP_MS_MAX, TimeRange
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
 from store.model.queries import EventsQuery
 from store.query.arrow_results import EventsStream
 
@@ -56,10 +56,17 @@ class SourceReader:
             return self.read_token(snapshot.meta())
 
     async def find_stragglers(
-        self, before_ms: int, firsts: Sequence[int], ends: Sequence[int], *, intact_ms: int, count_max: int
+        self,
+        before_ms: int,
+        firsts: Sequence[int],
+        ends: Sequence[int],
+        *,
+        intact_ms: int,
+        count_max: int,
+        first_ms: int = TIMESTAMP_MS_MIN,
     ) -> Stragglers:
         """Find the events before a time, from the offsets `firsts` up to `ends`."""
-        if (span := TimeRange(end_ms=before_ms)).is_empty or covers_offsets(firsts, ends):
+        if (span := TimeRange(first_ms=first_ms, end_ms=before_ms)).is_empty or covers_offsets(firsts, ends):
             return Stragglers(tuple(ends))
         after = AsOfToken(TOKEN_FORMAT, self._stream.topic.topic_id.bytes, 0, [*firsts])
         snapshot = await self._stream.take_snapshot(span, finality=Finality.NO_ATTRIBUTES, after=after.pack())
@@ -80,9 +87,10 @@ class SourceReader:
         with _use(snapshot := await self._stream.take_snapshot(span, after=after)):
             return await snapshot.find_warnings(None)
 
-    async def find_first_ms(self, span: TimeRange) -> int:
-        """Return the time of the first event in a range, or the range's end."""
-        snapshot = await self._stream.take_snapshot(span, finality=Finality.NO_ATTRIBUTES)
+    async def find_first_ms(self, span: TimeRange, firsts: Sequence[int] = ()) -> int:
+        """Return the time of the first event in a range, from the offsets `firsts` on, or the range's end."""
+        after = AsOfToken(TOKEN_FORMAT, self._stream.topic.topic_id.bytes, 0, [*firsts]).pack() if firsts else None
+        snapshot = await self._stream.take_snapshot(span, finality=Finality.NO_ATTRIBUTES, after=after)
 
         def find() -> int:
             batches = EventsStream(snapshot.scan_plan, EventsQuery(span=span, columns=["_ts"], limit_count=1))

@@ -19,14 +19,14 @@ import pyarrow as pa
 from msgspec.structs import astuple, replace
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
-from sharding.api.materialized import QueryKind, ViewDefinition, ViewPosition
+from sharding.api.materialized import QueryKind, Tally, ViewDefinition, ViewPosition
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamApi
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import TimedOutError
 from sharding.streams.as_of_tokens import AsOfToken
-from sharding.topics.configs import get_int_config
+from sharding.topics.configs import STEP_BYTES, STEP_BYTES_LIMIT, get_int_config
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.inspection.fault_reports import find_fault_key
 from store.inspection.range_warnings import NOT_COUNTED, PARTLY_COUNTED
@@ -41,7 +41,7 @@ from .fractions import check_fractions
 from .lookups import KnownFloors, LookupGuard, find_lookup_change
 from .pins import find_source_change
 from .range_sets import merge_ranges
-from .rows import encode_rows
+from .rows import BatchSizes, encode_rows
 from .source_reader import INLINE_EVENTS_MAX, SourceReader, covers_offsets
 from .step_planner import (
     StepBudget,
@@ -51,11 +51,15 @@ from .step_planner import (
     find_limit_ms,
     find_usable_range,
     inherit_missed,
+    mark_incomplete,
 )
-from .step_sql import FIRST_MS, compute_checksum, format_range_query, format_straggler_query, read_zone
+from .step_sql import END_MS, FIRST_MS, compute_checksum, format_range_query, format_straggler_query, read_zone
 from .time_grids import find_window_end, round_down
 
 STEP_BYTES_MAX: Final = 16 << 20
+"""A step with more rows is divided, and if that is impossible, compressed."""
+COMPRESSION_RATIO_MAX: Final = 8
+"""Limits the result that is held in memory, relative to the size of the log entry."""
 INLINE_BYTES_MAX: Final = 32 << 10
 """Encoding a result of this size takes about two milliseconds, which is less than the wait for a thread."""
 LIGHT_WIDTH_MS_MAX: Final = 600_000
@@ -124,6 +128,7 @@ class Step:
         self._reader = SourceReader(source, self._query)
         self._writer = self._store.open_step(view.topic_id.bytes, context.definition)
         self._before = self.position = self._writer.position
+        self._firsts = self._before.partial_offsets or self._before.offsets
         self._expired_ms = self._store.get_expired_ms(self._definition.source_id)
         self._lookups = LookupGuard(context.node, context.definition, self._before)
         self._intact_ms = TIMESTAMP_MS_MIN
@@ -146,9 +151,14 @@ class Step:
         if before.has_started and not (is_bound and covers_offsets(token.offsets, before.offsets)):
             await self._bind_offsets(token)
             return True
+        if before.is_restored:
+            await self._resume(token, is_shown=False)
+            return True
         if self._query.kind is QueryKind.DEDUPLICATION and before.query_checksum != self._checksum:
             # This query may not see the events that an earlier one has kept, and so cannot find their duplicates.
-            before = self._before = self.position = replace(before, rebound_ms=before.complete_before_ms)
+            before = self._before = self.position = replace(
+                before, rebound_ms=before.complete_before_ms + bool(before.partial_offsets)
+            )
         self.tick = token.tick
         # The watermark of a materialized view stays a margin below its position.
         closed_ms = upstream.complete_before_ms if upstream else _get_closed_ms(token)
@@ -159,9 +169,12 @@ class Step:
         due = TimeRange(first_ms=first_ms, end_ms=min(limit_ms, usable.end_ms))
         # Stragglers that are only counted cannot exceed the budget, so they need no search before the range's query.
         is_deferred = self._is_aggregated and not due.is_empty
-        stragglers = Stragglers(tuple(token.offsets)) if is_deferred else await self._find_stragglers(token.offsets)
+        # The offsets stay the same while a millisecond is written in parts.
+        ends = before.offsets if before.partial_offsets else tuple(token.offsets)
+        stragglers = Stragglers(ends) if is_deferred else await self._find_stragglers(ends)
         if upstream is not None:
             self.position = inherit_missed(before, upstream, self._query)
+            self.position = mark_incomplete(self.position, self._query, upstream.incomplete)
         await self._record_losses(upstream)
         await self._follow_lookups()
         if due.is_empty and not stragglers.event_count and not stragglers.missed.count and self.position is before:
@@ -171,7 +184,9 @@ class Step:
                 return False
         if not await self._compute(due, stragglers):
             return True
-        is_due = not stragglers.is_complete or (not due.is_empty and self.position.complete_before_ms < limit_ms)
+        await self._extend_incomplete()
+        is_due = bool(before.partial_offsets) and not due.is_empty
+        is_due |= not stragglers.is_complete or (not due.is_empty and self.position.complete_before_ms < limit_ms)
         is_catching_up = (before.is_catching_up or before.is_blocked) and (is_due or self._awaits_source(upstream))
         self.position = replace(self.position, is_catching_up=is_catching_up)
         await self._commit()
@@ -219,12 +234,36 @@ class Step:
     async def _bind_offsets(self, token: AsOfToken) -> None:
         """Continue at the source's current offsets. Whatever it has below the position is skipped."""
         # The position that a recovery derives may lie inside a window.
-        end_ms = find_window_end(self._query.grid, last_ms := self.position.complete_before_ms - 1)
+        last_ms = self.position.complete_before_ms - (not self.position.partial_offsets)
+        end_ms = find_window_end(self._query.grid, last_ms)
         self.position = replace(
-            self.position, offsets=tuple(token.offsets), complete_before_ms=end_ms, rebound_ms=end_ms
+            self.position,
+            offsets=tuple(token.offsets),
+            complete_before_ms=end_ms,
+            rebound_ms=end_ms,
+            partial_offsets=(),
         )
         self._record_gap(last_ms, end_ms)
+        await self._resume(token, is_shown=True)
+
+    async def _resume(self, token: AsOfToken, *, is_shown: bool) -> None:
+        """Begin to mark rows, because the source may have lost any event between the position and its next one."""
+        first_ms, self.position = self.position.complete_before_ms, replace(self.position, is_restored=False)
+        if not self._source.is_materialized and await self._context.node.topic_admin.supports_view_zones():
+            position = replace(self.position, resumed_offsets=tuple(token.offsets))
+            self.position = mark_incomplete(position, self._query, Tally(int(is_shown), first_ms, first_ms + 1))
         await self._commit()
+
+    async def _extend_incomplete(self) -> None:
+        span = TimeRange(first_ms=self._before.complete_before_ms, end_ms=self.position.complete_before_ms)
+        if not self.position.resumed_offsets or span.is_empty:
+            return
+        if (last_ms := await self._reader.find_first_ms(span, self.position.resumed_offsets)) < span.end_ms:
+            # A lost event may have been ahead by the lateness, unless that only disables the automatic watermark.
+            lateness_ms = get_int_config(self._source.configs, "lateness.ms")
+            last_ms += lateness_ms if lateness_ms < END_MS else 0
+            self.position = replace(self.position, resumed_offsets=())
+        self.position = mark_incomplete(self.position, self._query, Tally(0, span.first_ms, last_ms + 1))
 
     def _record_gap(self, first_ms: int, end_ms: int) -> None:
         gaps = self.position.gaps.add(1, max(first_ms, FIRST_MS), end_ms)
@@ -232,22 +271,24 @@ class Step:
             self.position, gaps=gaps, skipped_before_ms=max(self.position.skipped_before_ms, end_ms)
         )
 
-    async def _find_stragglers(self, ends: Sequence[int]) -> Stragglers:
+    async def _find_stragglers(self, ends: Sequence[int], *, is_part: bool = False) -> Stragglers:
         before = self._before
         # Below this time, an event may be a duplicate whose original is no longer in the source.
         is_row = self._query.kind is QueryKind.ROW
         intact_ms = before.rebound_ms if is_row else max(self._intact_ms, before.skipped_before_ms, before.rebound_ms)
         return await self._reader.find_stragglers(
-            before.complete_before_ms,
-            before.offsets,
+            before.complete_before_ms + is_part,
+            before.partial_offsets if is_part else before.offsets,
             ends,
+            first_ms=before.complete_before_ms if is_part else TIMESTAMP_MS_MIN,
             intact_ms=intact_ms,
             count_max=self._context.budget.straggler_count,
         )
 
     async def _compute(self, due: TimeRange, stragglers: Stragglers) -> bool:
         """Compute the rows and the position. Return False if the step must be repeated with its reduced budget."""
-        budget = self._context.budget
+        if self._before.partial_offsets and not due.is_empty:
+            return await self._compute_part()
         if stragglers.is_complete and not due.is_empty:
             if (ends := await self._query_range(due, stragglers.offsets)) is None:
                 return False
@@ -255,12 +296,28 @@ class Step:
                 stragglers = await self._find_stragglers(ends)
                 if not stragglers.is_complete:
                     return False
+        return await self._add_stragglers(stragglers)
+
+    async def _compute_part(self) -> bool:
+        """Process the next events of a large millisecond as if they were stragglers."""
+        part = await self._find_stragglers(self._before.offsets, is_part=True)
+        if is_added := await self._add_stragglers(part):
+            self.position = replace(
+                self.position,
+                offsets=self._before.offsets,
+                partial_offsets=() if part.is_complete else part.offsets,
+                complete_before_ms=self._before.complete_before_ms + part.is_complete,
+            )
+        return is_added
+
+    async def _add_stragglers(self, stragglers: Stragglers) -> bool:
+        budget, is_part = self._context.budget, bool(self._before.partial_offsets)
         later, self._batches = self._batches, []
         try:
             for span in stragglers.spans:
                 async with self._context.take_turn():
-                    text = format_straggler_query(self._query, span, self._before.offsets, stragglers.offsets)
-                    token = await self._add_rows(text, span)
+                    text = format_straggler_query(self._query, span, self._firsts, stragglers.offsets)
+                    token = await self._add_rows(text, span, is_divisible=stragglers.event_count > 1)
                 if not covers_offsets(token.offsets, stragglers.offsets):
                     raise StaleSnapshotError("A replica of the source is behind.")
         except _QUERY_ERRORS:
@@ -269,7 +326,8 @@ class Step:
                 raise
             return False
         if stragglers.event_count:
-            budget.fit_stragglers(stragglers.event_count, sum(map(len, self._batches)))
+            # Each part reads its whole millisecond, so parts are larger than other steps.
+            budget.fit_stragglers(stragglers.event_count, sum(map(len, self._batches)) // (4 if is_part else 1))
         self._batches += later
         if ranges := stragglers.missed_ranges:
             self.position = replace(self.position, missed_ranges=merge_ranges(self.position.list_missed() + ranges))
@@ -293,15 +351,25 @@ class Step:
         span = TimeRange(first_ms=due.first_ms, end_ms=filled.end_ms)
         timeout_s = DIVISIBLE_S_MAX + 2 * budget.overhead_s if self._is_divisible(filled) else None
         is_light, self._context.light_width_ms = span.end_ms - span.first_ms <= self._context.light_width_ms, 0
+        is_divisible = self._is_divisible(filled) or (
+            not self._is_aggregated and await self._context.node.topic_admin.supports_view_zones()
+        )
         try:
             async with nullcontext() if is_light else self._context.take_turn(), asyncio.timeout(timeout_s):
                 started_s = loop.time()
-                token = await self._add_rows(format_range_query(self._query, span), span, filled.first_ms)
-        except _QUERY_ERRORS:
-            if not self._is_divisible(filled):
+                token = await self._add_rows(
+                    format_range_query(self._query, span), span, filled.first_ms, is_divisible=is_divisible
+                )
+        except _QUERY_ERRORS as error:
+            if self._is_divisible(filled):
+                budget.halve_range(filled)
+                return None
+            if not is_divisible or not isinstance(error, QueryTooLargeError):
                 raise
-            budget.halve_range(filled)
-            return None
+            self.position = replace(
+                self.position, complete_before_ms=filled.first_ms, partial_offsets=(0,) * len(known)
+            )
+            return known
         if self._was_light:
             self._context.light_width_ms = min(2 * (filled.end_ms - filled.first_ms), LIGHT_WIDTH_MS_MAX)
         budget.fit_range(filled, sum(map(len, self._batches)), loop.time() - started_s)
@@ -313,14 +381,21 @@ class Step:
     def _is_divisible(self, span: TimeRange) -> bool:
         return find_window_end(self._query.grid, span.first_ms) < span.end_ms
 
-    async def _add_rows(self, text: str, span: TimeRange, first_event_ms: int = FIRST_MS) -> AsOfToken:
+    async def _add_rows(
+        self, text: str, span: TimeRange, first_event_ms: int = FIRST_MS, *, is_divisible: bool
+    ) -> AsOfToken:
+        view = self._context.node.topics.get_by_id(self._view.topic_id)
+        bytes_max = get_int_config(view.configs, STEP_BYTES)
+        held_max = STEP_BYTES_MAX if is_divisible else COMPRESSION_RATIO_MAX * bytes_max
         batches, size_bytes = list[pa.RecordBatch](), 0
-        with self._context.sql.admission.open(VIEWS):
+        with self._context.sql.admission.open(VIEWS) as ticket:
             result = await self._context.sql.query(text, (), self._context.owner, step_zone=read_zone(self._query))
             async with aclosing(result.batches):
                 async for batch in result.batches:
                     batches.append(batch)
-                    _check_size(size_bytes := size_bytes + batch.nbytes)
+                    _check_size(size_bytes := size_bytes + batch.nbytes, held_max)
+            if size_bytes > STEP_BYTES_MAX:
+                await ticket.reserve(2 * size_bytes)
         token, plan = self._reader.read_token(result.meta), result.meta.plan
         is_small = size_bytes <= INLINE_BYTES_MAX and int(plan["events"]) <= INLINE_EVENTS_MAX
         self._was_light = is_small and bool(plan["from_index"]) and not self._definition.lookups
@@ -334,15 +409,16 @@ class Step:
         # The warnings of a lookup table concern all its records, so they recur in every step.
         joined = [one for one in warnings if one.topic in self._definition.topics[1:]]
         warnings = [one for one in warnings if one not in joined]
-        if span.end_ms > position.complete_before_ms:
+        if span.end_ms > position.complete_before_ms and not self._before.partial_offsets:
             self._check_counted(warnings, TimeRange(first_ms=times[0], end_ms=times[1]))
         if len(table := pa.Table.from_batches(batches, result.schema)):
-            schema, bytes_max = self._view.schema, get_int_config(self._view.configs, "max.message.bytes")
-            assert schema is not None, "A materialized view always has a schema."
-            encode = partial(encode_rows, table, span, self._query, schema, bytes_max)
+            if (schema := view.schema) is None or schema.members.keys() != {*self._query.columns} - {"_ts", "_key"}:
+                raise StaleSnapshotError("The materialized view has other columns than its query.")
+            sizes = BatchSizes(get_int_config(view.configs, "max.message.bytes"), min(STEP_BYTES_MAX, bytes_max))
+            encode = partial(encode_rows, table, span, self._query, schema, sizes)
             rows = encode() if size_bytes <= INLINE_BYTES_MAX else await anyio.to_thread.run_sync(encode)
+            _check_size(sum(map(len, (*self._batches, *rows.batches))), bytes_max)
             self._batches += rows.batches
-            _check_size(sum(map(len, self._batches)))
             position = replace(position, non_finite=position.non_finite.add(rows.non_finite_count, *times))
         mistyped = position.mistyped
         if warnings or any(one.cause not in {EXPIRED, NOT_COUNTED} for one in joined):
@@ -363,6 +439,8 @@ class Step:
     async def _count_faults(self, warnings: Sequence[TopicWarning], span: TimeRange) -> int:
         """Count the faults of a query, without those of events that an earlier step has read."""
         keys, is_late = {*map(find_fault_key, warnings)} - {None}, span.end_ms <= self._before.complete_before_ms
+        if any(self._before.partial_offsets):  # The first part has counted those of its whole millisecond.
+            return 0
         if keys and (is_late or self._query.lookback_ms):
             warnings = await self._reader.find_warnings(span, self._before.offsets if is_late else ())
         return sum(one.count for one in warnings if find_fault_key(one) in keys)
@@ -406,8 +484,9 @@ def _get_closed_ms(token: AsOfToken) -> int:
     return token.watermark_ms + 1 if token.tick and token.watermark_ms is not None else TIMESTAMP_MS_MIN
 
 
-def _check_size(size_bytes: int) -> None:
-    if size_bytes > STEP_BYTES_MAX:
+def _check_size(size_bytes: int, bytes_max: int) -> None:
+    if size_bytes > bytes_max:
         raise QueryTooLargeError(
-            f"One window or millisecond has more than {STEP_BYTES_MAX >> 20} MiB of rows. Select fewer rows."
+            f"One window or millisecond has more than {bytes_max} bytes of rows. Select fewer rows, or raise the limit"
+            f" up to its maximum: WITH ('{STEP_BYTES}' = '{STEP_BYTES_LIMIT}')"
         )

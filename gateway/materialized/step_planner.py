@@ -130,6 +130,17 @@ def inherit_missed(position: ViewPosition, upstream: ViewPosition, query: StepQu
     return position if inherited == position.inherited else replace(position, inherited=inherited)
 
 
+def mark_incomplete(position: ViewPosition, query: StepQuery, lost: Tally) -> ViewPosition:
+    """Return the same position, unless further rows need events of a time that a restore may have lost."""
+    if lost.first_ms >= lost.end_ms:
+        return position
+    end_ms = find_window_end(query.grid, min(lost.end_ms + query.lookback_ms, END_MS) - 1)
+    marked = position.incomplete.add(1, round_down(query.grid, lost.first_ms), end_ms)
+    is_shown = lost.count or position.incomplete.count or query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}
+    marked = replace(marked, count=int(is_shown))
+    return position if marked == position.incomplete else replace(position, incomplete=marked)
+
+
 def select_stragglers(
     blocks: Iterable[Block],
     query: StepQuery,

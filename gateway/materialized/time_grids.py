@@ -3,6 +3,7 @@
 A window in a zone begins when the local time first reaches its boundary, as the store's calendar windows do.
 """
 
+from functools import lru_cache
 from typing import Final
 
 import numpy as np
@@ -12,6 +13,7 @@ from store.aggregation.calendar_windows import ZoneClock
 from store.model.time_zones import DAY_MS, find_transitions, load_zone, try_year
 
 HOUR_MS: Final = 3_600_000
+CACHED_TIMES: Final = 1_024
 SAMPLE_YEARS: Final = range(2020, 2038)
 SAMPLE_TIMES: Final = range(1_579_089_600_000, 2_140_000_000_000, 97 * DAY_MS + 19_001_003)
 """Times in those years, in all months and at all hours. The first is far from any clock change."""
@@ -47,6 +49,7 @@ def list_sample_times(*zones: str) -> list[int]:
     return [*SAMPLE_TIMES, *(at_ms for changes in years for at_ms, _ in changes[1:])]
 
 
+@lru_cache(maxsize=CACHED_TIMES)
 def to_local(zone: str, time_ms: int) -> int:
     return int(clock.to_local(np.array([time_ms]))[0]) if (clock := _find_clock(zone, time_ms)) else time_ms
 
@@ -67,6 +70,7 @@ def _find_bounds(grid: TimeGrid, time_ms: int) -> tuple[int, int]:
     return _find_start(grid, number), end_ms
 
 
+@lru_cache(maxsize=CACHED_TIMES)
 def _find_start(grid: TimeGrid, number: int) -> int:
     local_ms = from_month(number * grid.months + grid.origin_months) if grid.months else number * grid.width_ms
     local_ms += grid.origin_ms

@@ -85,8 +85,8 @@ def find_grid(
             f"The column {chosen[0].name!r} must be the instant at which its window begins, also when clocks change,"
             " with a constant width of whole milliseconds or months. For local days, write"
             " date_trunc('day', _ts AT TIME ZONE 'Europe/Berlin') AT TIME ZONE 'Europe/Berlin', and for an offset,"
-            " time_bucket(INTERVAL 1 day, _ts, INTERVAL 6 hours). Otherwise, store"
-            " time_bucket(INTERVAL 15 minutes, _ts), and combine those windows when you query."
+            " time_bucket(INTERVAL 1 day, _ts, INTERVAL 6 hours). If DuckDB and the system disagree about the"
+            " zone, store time_bucket(INTERVAL 15 minutes, _ts), and combine those windows when you query."
         )
     item, grid = min(fitted, key=lambda one: compute_longest_ms(one[1]))
     if constants.inputs.zone is not UTC and "ZONE" not in _evaluate("typeof({})", item.expression, [0], constants):

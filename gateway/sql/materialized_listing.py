@@ -60,7 +60,8 @@ async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[di
             cause = f"The leader of the materialized view does not respond. {error}"
         else:
             cause, position = status.error, status.position
-            times = {"complete_before": position.complete_before_ms, "skipped_before": position.skipped_before_ms}
+            skipped_ms = max([position.skipped_before_ms, *(one.end_ms for one in [position.incomplete] if one.count)])
+            times = {"complete_before": position.complete_before_ms, "skipped_before": skipped_ms}
             row |= {column: ms for column, ms in times.items() if ms > TIMESTAMP_MS_MIN}
             row |= {"lag_ms": status.lag_ms, "missed_count": position.missed.count}
         row["state"] = "blocked" if cause else "running"

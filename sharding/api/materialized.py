@@ -154,6 +154,14 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     deleted_count: int = 0
     deleted_before_ms: int = TIMESTAMP_MS_MIN
     """Clients had deleted `deleted_count` of the source's records, all before the rows from this time on were read."""
+    partial_offsets: tuple[int, ...] = ()
+    """While the millisecond `complete_before_ms` is written in parts, its events below these have rows. Format 9."""
+    incomplete: Tally = Tally()
+    """The time whose events a restore may have lost. Without a count, only windows built on it are marked. Format 9."""
+    resumed_offsets: tuple[int, ...] = ()
+    """The source's ends after a restore. `incomplete` grows until a step reaches a later event. Format 9."""
+    is_restored: bool = False
+    """Whether no step has followed the restore of this position. Format 9."""
 
     def list_missed(self) -> Ranges:
         """Return ranges that cover the missed events. Before data format 9, only their extremes are known."""
@@ -202,8 +210,8 @@ class MaterializedApi(Protocol):
         """Wait until this node's catalog has all acknowledged changes. Raises: NotLeaderError."""
         ...
 
-    async def replace(self, topic_id: bytes, definition: ViewDefinition) -> None:
-        """Store the next version of a definition. Afterwards, no step of an earlier version can append."""
+    async def replace(self, topic_id: bytes, definition: ViewDefinition, schema: str = "") -> None:
+        """Store the next version of a definition, and any new `schema` setting. No earlier step can then append."""
         ...
 
     async def fetch_status(self, topic_id: bytes) -> ViewStatus:

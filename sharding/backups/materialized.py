@@ -73,7 +73,8 @@ def restore_definition(saved: SavedView, source_id: bytes, owner: str) -> ViewDe
 def _is_valid(saved: SavedView) -> bool:
     query, grid, position = saved.query, saved.query.grid, saved.position
     tallies = [one for one in astuple(position) if isinstance(one, Tally)]
-    counts = [grid.width_ms - 1, grid.months, query.lookback_ms, *position.offsets, *(one.count for one in tallies)]
+    offsets = [*position.offsets, *position.partial_offsets, *position.resumed_offsets]
+    counts = [grid.width_ms - 1, grid.months, query.lookback_ms, *offsets, *(one.count for one in tallies)]
     times = [grid.origin_ms, grid.origin_months, *(one for one in astuple(position) if isinstance(one, int))]
     times += [ms for one in tallies for ms in (one.first_ms, one.end_ms)]
     texts = saved.text, saved.source, *saved.other_sources, *saved.indirect_sources, query.time_column, *query.columns
@@ -83,5 +84,5 @@ def _is_valid(saved: SavedView) -> bool:
         and all(TIMESTAMP_MS_MIN <= one <= TIMESTAMP_MS_MAX for one in times)
         and len(" ".join(texts)) <= CHARACTERS_MAX
         and len(saved.other_sources) <= RESTORED_NAMES_MAX
-        and len(position.offsets) <= OFFSETS_MAX
+        and len(offsets) <= OFFSETS_MAX
     )

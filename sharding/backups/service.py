@@ -14,6 +14,7 @@ from uuid import UUID
 
 import anyio
 import anyio.to_thread
+import msgspec
 import numpy as np
 
 from store.model.events import ALL_TIME
@@ -297,7 +298,7 @@ class BackupService:
     async def load_view(self, name: str, saved: SavedView, owner: str, restore_id: str = "") -> None:
         """Make a topic a suspended materialized view. The position's offsets are kept if it has the source's id."""
         is_newer = saved.lookups or saved.lookup_sources
-        is_newer = is_newer or saved.query.grid.needs_format_9
+        is_newer = is_newer or saved.query.grid.needs_format_9 or saved.position.partial_offsets
         if not await self._formats.wait_for_format(ZONE_MIN_FORMAT if is_newer else MATERIALIZED_MIN_FORMAT):
             raise InvalidRequestError("Materialized views cannot be restored until all nodes are upgraded.")
         record = await self._find_restoring_topic(name, restore_id)
@@ -311,7 +312,9 @@ class BackupService:
         command = ReplaceViewDefinition(record.topic_id, restore_definition(saved, source_id, owner))
         if isinstance(result := await self._changes.submit(command, may_repeat=True), ShardingError):
             raise result
-        await shard.submit(SetViewPosition(record.topic_id, saved.bind(source_id).position))
+        is_marked = saved.position.has_started and await self._formats.wait_if_supported(ZONE_MIN_FORMAT)
+        position = msgspec.structs.replace(saved.bind(source_id).position, is_restored=is_marked)
+        await shard.submit(SetViewPosition(record.topic_id, position))
 
     async def read_ledgers(self, name: str, after: int) -> LedgerPage:
         """Return the entries with a number above `after`. This needs only the catalog, and no existing topic."""

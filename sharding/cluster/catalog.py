@@ -667,7 +667,7 @@ class Catalog:
                 self._record_change(topic.topic_id)
                 self._put(replace(topic, materialized=replace(view, lookups=tuple(bound))))
 
-    def replace_view_definition(self, topic_id: bytes, definition: ViewDefinition) -> ShardingError | None:
+    def replace_view_definition(self, topic_id: bytes, definition: ViewDefinition, schema: str) -> ShardingError | None:
         topic = self.topics.get(topic_id)
         if topic is not None and topic.materialized == definition:
             return None
@@ -677,6 +677,7 @@ class Catalog:
             return ChangedMeanwhileError("A concurrent request has replaced or dropped the materialized view.")
         if (error := self._find_view_error(topic_id, definition)) is None:
             self._record_change(topic_id)
+            topic = self.assign_field_ids(topic.with_changes({"schema": schema}, None)) if schema else topic
             self._put(msgspec.structs.replace(topic, materialized=definition))
         return error
 

@@ -81,9 +81,11 @@ class ReplaceViewDefinition(StructCommand, frozen=True):
 
     topic_id: bytes
     definition: ViewDefinition
+    schema: str = ""
+    """The new value of that topic setting, if the columns change. Data format 9."""
 
     def execute(self, state: "ShardState", at: CommandPosition) -> ShardingError | None:
-        return state.section(Catalog).replace_view_definition(self.topic_id, self.definition)
+        return state.section(Catalog).replace_view_definition(self.topic_id, self.definition, self.schema)
 
 
 class SetConfig(StructCommand, frozen=True):

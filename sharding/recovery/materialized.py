@@ -41,7 +41,7 @@ def _derive_position(topic: SurvivingTopic, position: ViewPosition) -> ViewPosit
     """The result may be inside a window, whose rest the next step skips."""
     sealed = (one.manifest.span.end_ms - 1 for one in topic.history.kept if one.manifest.row_count)
     last_ms = max(topic.partitions[0].chain.newest.greatest_ms, topic.last_tick.watermark_ms, *sealed)
-    end_ms = max(position.complete_before_ms, last_ms + 1)
+    end_ms = max(position.complete_before_ms + bool(position.partial_offsets), last_ms + 1)
     lacks_rows = topic.holes or topic.has_lost_start or topic.is_log_behind(0)
     if last_ms == TIMESTAMP_MS_MIN or (end_ms == position.complete_before_ms and not lacks_rows):
         return position
@@ -55,6 +55,7 @@ def _derive_position(topic: SurvivingTopic, position: ViewPosition) -> ViewPosit
     return replace(
         position,
         complete_before_ms=end_ms,
+        partial_offsets=(),
         skipped_before_ms=max(position.skipped_before_ms, end_ms),
         gaps=position.gaps.add(1, first_ms, end_ms),
     )

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+import anyio.to_thread
 from msgspec.structs import replace
 
 from store.model.events import TIMESTAMP_MS_MIN
@@ -51,8 +52,8 @@ class MaterializedViewStore:
     async def catch_up(self) -> None:
         await self._access.catalog_barrier()
 
-    async def replace(self, topic_id: bytes, definition: ViewDefinition) -> None:
-        error = await self._changes.submit(ReplaceViewDefinition(topic_id, definition), may_repeat=True)
+    async def replace(self, topic_id: bytes, definition: ViewDefinition, schema: str = "") -> None:
+        error = await self._changes.submit(ReplaceViewDefinition(topic_id, definition, schema), may_repeat=True)
         if isinstance(error, ShardingError):
             raise error
         # This fences the current leader. A later one catches up with the catalog before it appends.
@@ -143,6 +144,10 @@ class ShardStepWriter:
         )
 
     async def commit(self, batches: Sequence[memoryview], position: ViewPosition) -> None:
+        headers = [validate_batch(one) for one in batches]
+        bounds = (time_bounds(one, header) for one, header in zip(batches, headers, strict=True))
+        is_compressed = any(one.codec for one in headers)
+        times = await anyio.to_thread.run_sync(lambda: [*bounds]) if is_compressed else [*bounds]
         shard, chain, now_ms = self._shard, self._chain, self._access.now_ms()
         if not self._is_current():
             raise ChangedMeanwhileError("The materialized view had an erasure or another change during the step.")
@@ -150,8 +155,6 @@ class ShardStepWriter:
             raise HandingOverError("The materialized view is between two splits.")
         if not self._access.may_use(ZONE_MIN_FORMAT):
             position = replace(position, missed_ranges=(), deleted_count=0, deleted_before_ms=TIMESTAMP_MS_MIN)
-        headers = [validate_batch(one) for one in batches]
-        times = [time_bounds(one, header, len(one)) for one, header in zip(batches, headers, strict=True)]
         if batches and shard.is_clock_due(now_ms):
             shard.append_clock(now_ms)
         with shard.one_entry():

@@ -1,5 +1,7 @@
 """The data warnings of a materialized view, which come from its position. They never quote the source. Pure."""
 
+from msgspec.structs import astuple, replace
+
 from store.inspection.topic_warnings import Problem, TopicWarning
 from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.timestamps import format_timestamp_ms
@@ -24,8 +26,8 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
         ),
         (
             "skipped",
-            position.gaps,
-            "may lack rows, because its source's events expired or were replaced before it read them",
+            replace(position.gaps.add(*astuple(position.incomplete)), count=max(position.gaps.count, 1)),
+            "may have missing or incomplete rows, because its source's events expired or were replaced or restored",
             "See skipped_before in information_schema.materialized_views.",
         ),
         (

@@ -36,6 +36,9 @@ AUTO_TIME_FORMAT: Final = "auto"
 HISTORY_REPLICATION: Final = "history.replication"
 REMOTE_STORAGE: Final = "remote.storage.enable"
 ICEBERG: Final = "iceberg.enable"
+STEP_BYTES: Final = "materialized.step.bytes"
+STEP_BYTES_LIMIT: Final = 112 * MIB
+"""A step is one log entry, which has at most 128 MiB together with the commands around it."""
 TIERED_FILE_BYTES_MAX: Final = 1 << 30
 
 Check = Callable[[str], str | None]
@@ -452,6 +455,10 @@ _TIMESPLIT_SETTINGS = (
         "sync.source.field", "string", "", _check_member_name, True,
         "The member that is added to each JSON object that an edge delivers, with the source's name as its value.",
     ),
+    _int(
+        STEP_BYTES, 32 * MIB, "The maximum size of one window of a materialized view, in bytes after compression.",
+        minimum=1, maximum=STEP_BYTES_LIMIT, has_effect=True,
+    ),
     _flag(
         "restoring", "false",
         "Set by `timesplit restore` while it loads the topic. Producers and consumers wait, and the watermark does"
@@ -499,6 +506,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "sync.hold.ms": 7,
     "sync.schemas": SYNC_SCHEMAS_MIN_FORMAT,
     "sync.source.field": 7,
+    STEP_BYTES: 9,
     "restoring": 7,
     "restore.id": 7,
 }

@@ -134,7 +134,7 @@ async def test_statements_never_touch_an_ordinary_topic_or_change_the_shape_of_r
         }.items():
             with pytest.raises(error):
                 await one.execute(text)
-        for query in (ROWS, SUMS.replace("1 second", "1 hour"), SUMS.replace("sum(n)", "sum(x)")):
+        for query in (ROWS, SUMS.replace("1 second", "1 hour"), SUMS.replace("sum(n)", "max(s)")):
             with pytest.raises(InvalidQueryError, match="cannot change"):
                 await one.define(query)
         await one.define(SUMS, "v WITH (delay.ms = 7)")

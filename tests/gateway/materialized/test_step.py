@@ -204,6 +204,7 @@ async def test_a_range_is_halved_until_it_fits_but_a_window_is_never_split(tmp_p
     monkeypatch.setattr(step, "STEP_BYTES_MAX", 1_000)
     async with view_node(tmp_path) as one:
         await one.define("SELECT date_trunc('second', _ts) AS w, n FROM t GROUP BY ALL")
+        await one.node.topic_admin.set_topic_configs("v", {"materialized.step.bytes": "400"})
         await one.write(*((ms, ms) for ms in (*range(0, 4_000, 100), *range(4_000, 4_100))))
         await one.close_before(5_000)
         with pytest.raises(QueryTooLargeError):

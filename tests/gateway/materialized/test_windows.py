@@ -29,7 +29,7 @@ WINDOWS = (  # the expression, the session's dialect, the zone, the hours of the
     ("time_bucket(INTERVAL 1 day, _ts, '{0}')", None, BERLIN, 0, "%F"),
     ("time_bucket(INTERVAL 1 day, _ts, INTERVAL 6 hours)", None, "UTC", 6, "%F"),
     ("time_bucket(INTERVAL 1 day, _ts AT TIME ZONE '{0}', INTERVAL 6 hours) AT TIME ZONE '{0}'", None, BERLIN, 6, "%F"),
-    (LOCAL_DAY, None, "America/Havana", 0, "%F"),
+    (LOCAL_DAY, None, "Atlantic/Azores", 0, "%F"),
 )
 
 

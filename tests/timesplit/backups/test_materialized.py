@@ -86,7 +86,7 @@ async def test_a_restored_materialized_view_is_blocked_and_then_continues_exactl
         await one.node.streams.get("v").seal()
         assert await one.rows() == [(0, 1), (1_000, 2), (2_000, 3)]
         assert await nodes.read_log("v.__late", 1) == [(0, 0, [])]
-        assert await one.list_problems() == [("missed", 1)]
+        assert await one.list_problems() == [("missed", 1), ("skipped", 1)]
 
 
 async def test_a_join_continues_with_a_restored_table_and_is_itself_restored_as_not_covered(tmp_path):
@@ -166,6 +166,29 @@ async def test_offsets_from_another_pass_or_topic_are_replaced_with_a_warning(tm
         assert await one.rows() == [(100, 1), (1_100, 2), (2_100, 3)]
         assert (await one.position()).skipped_before_ms == START_MS + 2_000
         assert await one.list_problems() == [("missed", 1), ("skipped", 1)]
+
+
+@pytest.mark.parametrize("names", ["t", "tvwx"])
+async def test_every_window_that_a_restore_has_left_incomplete_is_marked(tmp_path, names):
+    queries = {"v": ROWS, "w": SUMS, "x": SUMS.replace("FROM t", "FROM v")}
+    async with cluster(tmp_path) as (nodes, one):
+        for name, query in queries.items():
+            await one.define(query, name)
+        await advance(one, 1_050, (1_100, 1), names="vwx")
+        await nodes.backup()
+        await one.write((1_600, 1), (2_100, 1), (3_100, 1))
+        await roll_back(nodes, names)
+        for name, query in queries.items():
+            await one.define(query, name)
+            await one.catch_up(name)
+        await advance(one, 2_000, (4_200, 0), names="vwx")
+        await advance(one, 5_000, (3_600, 1), (4_100, 1), names="vwx")
+        for name in "wx":
+            assert (await one.rows(name=name))[-2:] == [(3_000, 1), (4_000, 1)]
+            texts = (f"FROM {name} WHERE _ts = '2023-11-14 00:00:0{second}Z'" for second in range(5))
+            assert [len(await one.list_problems(text)) for text in texts] == [0, 1, 1, 1, 0]
+        listing = "SELECT epoch_ms(skipped_before) FROM information_schema.materialized_views WHERE name = 'w'"
+        assert await one.query(listing) == [(START_MS + 4_000,)]
 
 
 async def test_a_transaction_that_was_open_in_the_source_leaves_its_offsets_unread(tmp_path):

@@ -1,0 +1,74 @@
+"""OR REPLACE adds columns and widens types, and never changes a stored value."""
+
+from unittest.mock import AsyncMock
+
+import pytest
+
+from store.errors import InvalidQueryError
+from tests.gateway.materialized.test_step import ROWS, after_first_query, seal
+from tests.support.view_node import SUMS, view_node
+
+pytestmark = pytest.mark.virtual_time
+
+
+async def advance(one, ms, value, names="v"):
+    await one.write((ms, value))
+    await one.close_before(ms + 1_000)
+    for name in names:
+        await one.catch_up(name)
+
+
+async def test_a_cascade_gains_columns_and_follows_a_wider_type(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS)
+        await one.define(totals := "SELECT began, sum(n) AS n FROM v GROUP BY ALL", "w")
+        await one.define("SELECT _ts, n AS m FROM w WHERE m > 0", "x")
+        await advance(one, 0, 1 << 60, "vwx")
+        await seal(one, "v")
+        await advance(one, 1_000, 2)
+        records = await one.rows("_value")
+        await one.node.topic_admin.set_topic_configs("t", {"schema": '{"n": "double", "x": "double"}'})
+        await one.define(SUMS.replace("SELECT", "SELECT max(x) AS top,"))
+        with pytest.raises(InvalidQueryError, match="'m' would hide"):
+            await one.define(totals.replace("SELECT", "SELECT max(top) AS m,"), "w")
+        await one.define(totals.replace("SELECT", "SELECT max(top) AS top,"), "w")
+        await advance(one, 2_000, {"n": 2.5, "x": 7}, "vwx")
+        for name in "vw":
+            assert await one.rows("n, top", name) == [(0, 1 << 60, None), (1_000, 2, None), (2_000, 2.5, 7)]
+            assert await one.list_problems(f"FROM {name}") == []
+        assert await one.rows("m", "x") == await one.rows()
+        assert (await one.rows("_value"))[:2] == records
+
+
+async def test_a_value_that_would_be_rounded_prevents_a_wider_type_even_if_it_is_written_meanwhile(
+    tmp_path, monkeypatch
+):
+    async with view_node(tmp_path) as one:
+        await one.define(ROWS)
+        after_first_query(one, monkeypatch, lambda: advance(one, 0, (1 << 53) + 1))
+        for _ in range(2):
+            with pytest.raises(InvalidQueryError, match=r"'n'.*double"):
+                await one.define("SELECT _ts, _key, n / 2 AS n FROM t")
+        await advance(one, 1_000, 1)
+        await one.define("SELECT _ts, _key, NULL::BIGINT AS n, t.n / 2 AS half FROM t")
+        await advance(one, 2_000, 1)
+        assert await one.rows("n, half") == [(0, (1 << 53) + 1, None), (1_000, 1, None), (2_000, None, 0.5)]
+
+
+async def test_columns_keep_their_names_and_change_only_in_an_upgraded_cluster(tmp_path, monkeypatch):
+    async with view_node(tmp_path) as one:
+        await one.define(query := 'SELECT _ts, n AS "a.b", _ts::TIMESTAMP AS seen FROM t')
+        await advance(one, 0, 1)
+        before = await one.rows(
+            columns := f'"{next(iter(one.node.topics.get("v").schema.attributes))}", epoch_us(seen)'
+        )
+        wider = query.replace("_ts,", "_ts, x AS a_b,").replace("TIMESTAMP", "TIMESTAMP::TIMESTAMP_NS")
+        with monkeypatch.context() as patch:
+            patch.setattr(one.node.topic_admin, "supports_view_zones", AsyncMock(return_value=False))
+            await one.define(query)
+            with pytest.raises(InvalidQueryError, match="data format 9"):
+                await one.define(wider)
+        await one.define(wider)
+        assert await one.rows(columns) == before
+        with pytest.raises(InvalidQueryError, match="cannot change"):
+            await one.define(query)
