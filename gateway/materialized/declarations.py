@@ -171,7 +171,7 @@ class FieldDeclarations:
             cause = "declared " + (", ".join(f"{key} as {text}" for key, text in declared.items()) or "no attribute")
             message, command = f"The statement has {cause} in topic {name!r}.", None
             if configs.makes_runs(after.configs) and not configs.has_events(before.configs):
-                message += " That topic is now a stream."
+                message += " That topic is now a stream, in which * selects only the declared fields."
                 if after.configs.get(HISTORY) == str(FOLLOWS_RECORDS) and compute_history_limits(after)[0] >= 0:
                     command = topics_command("alter", name, ["--config", f"{HISTORY}=-1"])
                     message += f" Its history follows retention.ms. To keep it forever, run: {command}"

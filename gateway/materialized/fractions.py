@@ -61,6 +61,7 @@ def _find_fraction(
     scan = snapshot.scan_plan if span else select_latest(snapshot.scan_plan, (), snapshot.prefix).plan
     for batch in EventsStream(scan, EventsQuery(span=span or ALL_TIME, columns=[*EVENT_KEY_COLUMNS, "_key", *PAYLOAD])):
         for key, column in decoder.decode(batch, fields).columns.items():
-            if ((column.values if column.is_null is None else column.values[~column.is_null]) % 1).any():
+            values = column.values if column.is_null is None else column.values[~column.is_null]
+            if (values.astype(float) % 1).any():
                 return key
     return None

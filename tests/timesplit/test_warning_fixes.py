@@ -42,6 +42,18 @@ async def test_the_command_of_a_warning_removes_it(tmp_path):
             assert await query(nodes, name, "x") == ([expected], []), warning["message"]
 
 
+async def test_a_proposed_index_and_an_attribute_for_mixed_values_work(tmp_path):
+    async with backup_nodes(tmp_path) as nodes:
+        await nodes.http("POST", "/topics", {"name": "t", "partitions": 1, "schema": {"x": "long"}})
+        values = [b'{"host": "h%d", "x": 1}' % (at % 10) for at in range(30)] + [b'{"x": "many"}']
+        await nodes.produce("t", 0, [Record(at, SENT_MS, None, one) for at, one in enumerate(values)])
+        await run_printed(nodes, (await nodes.http("GET", "/topics/t/proposal"))["index"]["command"])
+        assert [*nodes.node(1).topics.get("t").schema.indexes] == ["host"]
+        _, (warning,) = await query(nodes, "t", "x")
+        await run(nodes, "topics", "alter", "t", "--attribute", f"text={warning['message'].split('`')[-2]}")
+        assert await query(nodes, "t", "text") == (["1"] * 30 + ["many"], [])
+
+
 async def test_no_advice_about_points_in_seconds_stops_influx_writes(tmp_path):
     async def write(topic, **parameters):
         response = await client.post("/write", params={"db": topic, **parameters}, content=b"m x=1 %d" % SECONDS)

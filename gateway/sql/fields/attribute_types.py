@@ -73,7 +73,7 @@ def choose_attributes(  # noqa: C901 - one scan serves all checks
         for name, column in (columns := reading.columns).items():
             if len(values := column.values if column.is_null is None else column.values[~column.is_null]):
                 unset.discard(name)
-                if fields[name].kind is not AttributeType.LONG or np.abs(values * 1.0).max() >= EXACT_INTEGER_MAX:
+                if fields[name].kind is not AttributeType.LONG or abs(values.astype(float)).max() >= EXACT_INTEGER_MAX:
                     doubles.discard(name)
         if converted:
             batch = reading.records.fetch() if isinstance(reading.records, RecordBlock) else reading.records
@@ -96,5 +96,6 @@ def _is_unchanged(field: Field, before: Column, attribute: Field, after: Column)
     if field.kind is AttributeType.JSON or old.null_count != new.null_count:
         return old.equals(new)
     # An attribute that reads seconds keeps only their milliseconds.
-    shifts_ms = before.values / field.column_type.cells_per_ms - after.values / attribute.column_type.cells_per_ms
+    old_ms = before.values.astype(float) / field.column_type.cells_per_ms
+    shifts_ms = old_ms - after.values.astype(float) / attribute.column_type.cells_per_ms
     return bool(np.all((np.abs(shifts_ms) < 2) | (False if before.is_null is None else before.is_null)))

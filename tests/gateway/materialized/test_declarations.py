@@ -15,10 +15,12 @@ from sharding.api.topics import NewTopic
 from sharding.errors import ForbiddenError, InvalidConfigError, TimedOutError
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from store.errors import InvalidQueryError
-from store.model.events import TIMESTAMP_MS_MAX
+from store.model.events import TIMESTAMP_MS_MAX, Record
 from tests.gateway.materialized.test_service import ADMIN, ANN
 from tests.sharding.access.samples import acl
-from tests.support.view_node import ANYONE, START_MS, SUMS, view_node
+from tests.support.partitions import append_with_retry
+from tests.support.spread_cluster import spread_cluster
+from tests.support.view_node import ANYONE, START_MS, SUMS, serve_views, view_node
 
 pytestmark = pytest.mark.virtual_time
 
@@ -118,6 +120,16 @@ async def test_the_user_chooses_a_type_that_the_values_leave_open(tmp_path):
             assert await compute(one, topic=f"p{at}", name=f"v{at}") == [(expected,)]
 
 
+async def test_an_empty_topic_needs_the_declaration_that_the_error_gives(tmp_path):
+    async with view_node(tmp_path) as one:
+        with pytest.raises(InvalidQueryError) as caught:
+            await one.define(group("sum(a) AS r", "t"))
+        await run_remedy(one, str(caught.value).replace("NAME", "a"), "double")
+        await one.define(group("sum(a) AS r", "t"))
+        await one.write((0, {"a": 1.5}))
+        assert await compute(one, topic="t") == [(1.5,)]
+
+
 async def test_a_failed_statement_changes_nothing(tmp_path, monkeypatch):
     async with view_node(tmp_path) as one:
         await produce(one, {"a": 1})
@@ -200,7 +212,9 @@ async def test_a_fraction_in_a_long_stops_only_a_new_view(tmp_path):
         with pytest.raises(BlockedError) as caught:
             await one.catch_up()
         await run_remedy(one, caught.value)
-        assert await one.rows() == []
+        await one.define(SUMS)
+        await one.catch_up()
+        assert await one.rows() == [(0, 7.75)]
 
 
 async def test_zeros_alone_are_not_proposed_as_long(tmp_path):
@@ -221,3 +235,13 @@ async def test_a_lookup_table_is_declared_and_only_its_current_fractions_count(t
             await compute(one)
         await one.write((2, {"s": "k", "id": 1, "rate": 4}), topic="z")
         assert await compute(one) == [(12,)]
+
+
+async def test_a_node_without_a_replica_declares_line_protocol(tmp_path):
+    async with spread_cluster(tmp_path, 2) as nodes, serve_views(nodes.node(1), tmp_path) as one:
+        topic = await (other := nodes.node(2)).topic_admin.create_topic(NewTopic(name="p", replicas=[(2,)]))
+        records = [Record(0, START_MS, None, b"disk,host=a used=3i")]
+        await append_with_retry(lambda: other.partitions.get(topic, 0), records, other.now_ms)
+        await one.define(group("host, sum(used) AS r"))
+        assert one.node.topics.get("p").schema.declared() == {"host": "string", "used": "long"}
+        assert await one.query("SELECT host, used FROM p") == [("a", 3)]

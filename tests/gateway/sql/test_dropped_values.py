@@ -18,7 +18,7 @@ from store.query import mistyped_counter
 from tests.gateway.sql.fields.test_resolver import ORDERS, Registry, open_topics
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import avro, prefix, protobuf, trade_file
-from tests.support.view_node import START_MS, SUMS, view_node
+from tests.support.view_node import START_MS, SUMS, serve_views, view_node
 
 pytestmark = pytest.mark.virtual_time
 
@@ -132,6 +132,16 @@ async def test_runs_of_format_8_are_counted_and_an_erasure_stores_the_counts(tmp
                 await one.node.erasures.erase(case, key)
                 await one.time.until(lambda count=count: list_counts() == [count])
                 await check(one, case, case, (count, count, 0))
+
+
+async def test_a_materialized_view_declares_the_type_that_avro_states(tmp_path, monkeypatch):
+    monkeypatch.setitem(ORDERS, 7, {"type": "record", "name": "A", "fields": [{"name": "n", "type": "long"}]})
+    schemas = {"registry": Registry(), "registered": SchemaCache(tmp_path / "s")}
+    async with open_topics(tmp_path, schemas=schemas) as topics, serve_views(topics.node.node, tmp_path) as one:
+        await topics.produce("t", [avro(ORDERS[7], {"n": 3}, 7)])
+        await one.define(SUMS)
+        assert one.node.topics.get("t").schema.unbound() == {"n": "long"}
+        assert await one.query("SELECT sum(n) FROM t") == [(3,)]
 
 
 async def test_a_lost_envelope_and_a_changed_parent_are_reported_in_avro(tmp_path, monkeypatch):
