@@ -38,6 +38,7 @@ def _iter_lines(merge: MergeOutputs) -> Iterator[str]:
         yield "  output: batches of merged events to an agent"
     for node, sink in merge.outputs:
         changes = "" if node.is_final else " (not final: late events can update its rows)"
+        changes += " (with late events)" * node.includes_late
         yield f"  output: {node.name} to {'an agent' if sink == 'channel' else sink}{changes}"
         for depth, text in _iter_steps(node, 2):
             yield f"{'  ' * depth}{text}"

@@ -315,7 +315,7 @@ class _StreamOperations(WindowMethods["Windowed"]):
             pairing = replace(pairing, right_by=())
         make = partial(TableJoin, pairing, keeps_all=how == "left")
         written = describe_join("table_join", pairing, {"how": how}).with_factory(
-            lambda context: make(decodes_keys=context.is_corrected)
+            lambda context: make(decodes_keys=context.is_corrected, updates_from_ms=context.updates_from_ms)
         )
         return self._add_join(pairing, right, [how], make, written)
 
@@ -482,6 +482,7 @@ class Stream(_StreamOperations):
         broker: Address | None = None,
         broker_credentials: object = None,
         schema: ResultSchema = None,
+        include_late: bool = False,
     ) -> None:
         """Publish each row to a topic as JSON. A window's row has its group as key and its last millisecond as time.
 
@@ -497,24 +498,38 @@ class Stream(_StreamOperations):
         - `schema`: if the topic does not exist, it is created with attributes for the columns whose types follow from
           the plan. `schema={"total": "double"}` adds or overrides declarations, for example for the output of
           functions. `schema=False` creates the topic without a schema.
+        - `include_late`: also publish the rows of late events. Only `only`, `filter`, `map`, `assign` and `select` may
+          precede such an output.
         """
+        node = self._include_late() if include_late else self.node
         topic = _check_result_topic(self.merged, topic)
         if broker is None:
             _check_own_broker(self.merged, topic, broker_credentials)
-            self.merged.runner.publish(self.node, topic, exactly_once=exactly_once, schema=schema)
+            self.merged.runner.publish(node, topic, exactly_once=exactly_once, schema=schema)
         else:
             runner = self.merged.runner
-            runner.publish_elsewhere(
-                self.node, topic, broker, broker_credentials, exactly_once=exactly_once, schema=schema
-            )
+            runner.publish_elsewhere(node, topic, broker, broker_credentials, exactly_once=exactly_once, schema=schema)
 
-    def rows(self, value_type: type[faust.Record] | None = None) -> RowOutlet:
+    def rows(self, value_type: type[faust.Record] | None = None, *, include_late: bool = False) -> RowOutlet:
         """Return a channel of `Row` for an agent. A row can be committed once the agent requests the next one.
 
         With `value_type`, the agent receives the values of each row as that Record. A row that does not fit stops the
-        worker.
+        worker. `include_late` works as in `to`.
         """
-        return self.merged.runner.add_row_outlet(self.node, value_type)
+        return self.merged.runner.add_row_outlet(self._include_late() if include_late else self.node, value_type)
+
+    def _include_late(self) -> StreamNode:
+        if not is_source_stream(self.node):
+            raise PlanError(
+                "include_late=True cannot follow a window, join, pattern or running value, which need events in order."
+                " Raise the topic's lateness.ms, or publish corrected windows with revised()."
+            )
+        if not self.merged.plan.is_committed:
+            raise PlanError(
+                'include_late=True needs committed watermarks. Remove watermarks="guessed", or read the late events'
+                " from the field `late` of batches()."
+            )
+        return replace(self.node, includes_late=True)
 
     def made(
         self, kind: str, settings: Sequence[object], make: Callable[[], Operator], written: StreamDescription

@@ -188,7 +188,7 @@ class ChangePlanner:
 
     def _plan_resumed(self, node: StreamNode, record: OutputRecord, layout: Layout, claims: list[_Claim]) -> OutputPlan:
         """Plan an unchanged output. Another version may have published to its topic since, if one was rolled back."""
-        if node.is_final and has_other_row_ids(node, record, layout):
+        if node.includes_late != record.includes_late or (node.is_final and has_other_row_ids(node, record, layout)):
             record = replace(record, since=max(record.since, record.emitted + 1))  # `verify` compares rows by id.
         if record.followed is None:  # Earlier releases let versions publish side by side.
             claims = [one for one in claims if one.has_taken_over]

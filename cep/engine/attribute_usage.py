@@ -84,12 +84,12 @@ def find_usage(
                     required.add(origins.inputs)
     has_functions = has_batches or any(node.written.has_function for node in nodes)
     keyed = frozenset(
-        n for one in nodes if one.written.reads_keys for n in _find_key_streams(one.inputs[1], stream_count)
+        n for one in nodes if one.written.reads_keys for n in find_key_streams(one.inputs[1], stream_count)
     )
     return AttributeUsage(frozenset(named), sorted(map(sorted, required)), frozenset(whole), has_functions, keyed)
 
 
-def _find_key_streams(node: StreamNode, stream_count: int) -> frozenset[int]:
+def find_key_streams(node: StreamNode, stream_count: int) -> frozenset[int]:
     """Return the inputs whose record keys the events of a stream may still have."""
-    streams = frozenset(range(stream_count)) if node.make is None else _find_key_streams(node.inputs[0], stream_count)
+    streams = frozenset(range(stream_count)) if node.make is None else find_key_streams(node.inputs[0], stream_count)
     return streams if node.written.streams is None else streams & node.written.streams

@@ -35,6 +35,7 @@ class OutputRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     - `last`: the time of its last row, or None if that is unknown.
     - `had_rows`: whether its topic had records when it started, or None if that is unknown.
     - `followed`: how far other versions had published to its sink when it took over, or None if there were none.
+    - `includes_late`: whether it has had `include_late` from `since` on.
     """
 
     sink: str
@@ -45,6 +46,7 @@ class OutputRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     last: int | None = NEVER_MS
     had_rows: bool | None = None
     followed: int | None = None
+    includes_late: bool = False
 
 
 class Layout(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -73,6 +75,7 @@ class CommitMetadata(msgspec.Struct, omit_defaults=True):
     - `states`: the end offset of the task's changelog partition.
     - `pin`: how the input is decoded. An app without one reads only the top-level members of JSON values.
     - `layout`: the outputs. Earlier releases commit none. `packed_layout` is the compressed form of a long one.
+    - `updates_from`: the timestamp from which table joins apply late updates. Up to release 0.2, they applied none.
     """
 
     tick: int
@@ -87,6 +90,7 @@ class CommitMetadata(msgspec.Struct, omit_defaults=True):
     pin: Pin | None = None
     layout: Layout | None = None
     packed_layout: str = ""
+    updates_from: int | None = None
 
 
 def compute_schema_chars_max(operator_count: int, *, has_registry: bool) -> int:

@@ -12,6 +12,7 @@ from ..model.events import NEVER_MS, Batch
 from ..operators.operator import BoundedLookback, Operator
 from ..operators.stateful import StatefulOperator
 from ..operators.stateless import StatelessOperator
+from ..operators.table_join import TableJoin
 from .column_types import ColumnTypes, InputTypes, TypeRule, combine_types
 from .resume_points import ResumePoints
 
@@ -70,6 +71,7 @@ class StreamNode:
     fingerprint: an app with other settings must not resume from the committed offsets. If `is_final` is false, the
     stream's rows may change, are emitted in `Batch.late`, and cannot feed another operator. `copy` numbers the
     copies of a stream that outputs with different histories need (see `layouts.wire_outputs`).
+    `includes_late` marks an output that also emits `Batch.deferred`.
     """
 
     name: str
@@ -79,6 +81,7 @@ class StreamNode:
     is_final: bool = True
     written: StreamDescription = field(default_factory=StreamDescription)
     copy: int = 0
+    includes_late: bool = False
 
     @property
     def state_name(self) -> str:
@@ -200,6 +203,10 @@ def list_operators(outputs: Iterable[StreamNode]) -> list[StreamNode]:
     for output in outputs:
         visit(output)
     return list(found)
+
+
+def list_table_joins(outputs: Iterable[StreamNode]) -> list[StreamNode]:
+    return [node for node in list_operators(outputs) if node.make is not None and isinstance(node.make(), TableJoin)]
 
 
 def count_operators(outputs: Iterable[StreamNode]) -> int:

@@ -19,7 +19,7 @@ from ..model.events import NEVER_MS
 from ..operators.operator import BoundedLookback
 from ..operators.stateless import StatelessOperator
 from .commit_metadata import CommitMetadata, Layout, OutputRecord
-from .graph import StreamNode, is_source_stream, iter_settings, list_operators
+from .graph import StreamNode, is_source_stream, iter_settings, list_operators, list_table_joins
 
 ANY_SINK: Final = ""
 """The sink of the one record that stands for all outputs of a commit whose layout is unknown."""
@@ -62,7 +62,9 @@ def make_layout(nodes: Sequence[StreamNode], records: Sequence[OutputRecord], la
     """Return `layout` with these outputs, whose records then refer to the operators of a graph of `nodes`."""
     indexes = {node: index for index, node in enumerate(list_operators(nodes))}
     outputs = [
-        msgspec.structs.replace(record, operators=tuple(indexes[one] for one in list_operators([node])))
+        msgspec.structs.replace(
+            record, operators=tuple(indexes[one] for one in list_operators([node])), includes_late=node.includes_late
+        )
         for node, record in zip(nodes, records, strict=True)
     ]
     suffixes = [node.state_name.removeprefix(_get_stem(node)) for node in indexes]
@@ -123,6 +125,15 @@ def match_records(outputs: Sequence[Output], layout: Layout) -> list[int | None]
         if index is not None:
             committed[index] = None
     return found
+
+
+def find_updates_from_ms(
+    last: CommitMetadata | None, resumed: Sequence[StreamNode], published_ms: int = NEVER_MS
+) -> int:
+    """Return the timestamp from which table joins can apply late updates without changing a published row."""
+    if last is None or last.updates_from is None:
+        return max(last.emitted, published_ms) + 1 if last is not None and list_table_joins(resumed) else NEVER_MS
+    return last.updates_from
 
 
 def has_other_row_ids(output: StreamNode, record: OutputRecord, layout: Layout) -> bool:

@@ -32,9 +32,16 @@ class OperatorContext:
     """Adapts the parameters of one operator. `probes` maps each warning to the test of an input event that needs it."""
 
     def __init__(
-        self, types: ColumnTypes, topics: Mapping[str, ColumnTypes], warn: Callable[[str], None], *, is_corrected: bool
+        self,
+        types: ColumnTypes,
+        topics: Mapping[str, ColumnTypes],
+        warn: Callable[[str], None],
+        *,
+        is_corrected: bool,
+        updates_from_ms: int | None = None,
     ) -> None:
         self.is_corrected = is_corrected
+        self.updates_from_ms = updates_from_ms
         self.probes: dict[str, Callable[[Attributes], bool]] = {}
         self._types = types
         self._topics = topics

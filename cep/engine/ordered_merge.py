@@ -8,9 +8,10 @@ one comparison per event.
 
 from bisect import bisect_left
 from collections.abc import Sequence
+from heapq import heappop, heappush
 
 from ..errors import BufferFullError
-from ..model.events import NEVER_MS, Batch, Event
+from ..model.events import NEVER_MS, Batch, Deferred, Event
 
 WAITING_EVENTS_MAX = 5_000_000
 # New events are merged into the sorted buffer once they exceed 1/4 of it, so each event moves O(log n) times.
@@ -26,13 +27,14 @@ class OrderedMerge:
         self._sorted: list[Event] = []
         self._fresh: list[Event] = []
         self._late: list[Event] = []
+        self._deferred: list[Deferred] = []  # A heap.
         self._waiting_max = waiting_max
         self.watermark_ms = NEVER_MS
         self.late_count = 0
 
     @property
     def waiting_count(self) -> int:
-        return len(self._sorted) + len(self._fresh)
+        return len(self._sorted) + len(self._fresh) + len(self._deferred)
 
     @property
     def complete_ms(self) -> list[int]:
@@ -62,6 +64,10 @@ class OrderedMerge:
         """Add events that their own input marked as late, which does not depend on other inputs or on replays."""
         self._late += events
 
+    def push_deferred(self, events: Sequence[Deferred]) -> None:
+        for one in events:
+            heappush(self._deferred, one)
+
     def advance_watermark(self, stream: int, watermark_ms: int) -> None:
         """Record that an input has no more events at or before `watermark_ms`. A lower watermark is ignored."""
         assert stream in self._complete_ms, f"The merge has no input {stream}."
@@ -76,7 +82,10 @@ class OrderedMerge:
         late, self._late = sorted(self._late), []
         self.late_count += len(late)
         self.watermark_ms = max(self.watermark_ms, reached_ms)
-        return Batch(events, self.watermark_ms, late)
+        due: list[Deferred] = []
+        while self._deferred and self._deferred[0][0] <= reached_ms:
+            due.append(heappop(self._deferred))
+        return Batch(events, self.watermark_ms, late, due)
 
     def _pop_sorted(self, reached_ms: int) -> list[Event]:
         self._fresh.sort()

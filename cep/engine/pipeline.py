@@ -4,10 +4,10 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
-from ..model.events import NEVER_MS, Batch, Event, Row
+from ..model.events import NEVER_MS, Batch, Event, LateRow, Row, sort_by_due_time
 from ..operators.late_updates import RevisedWindows
 from ..operators.operator import Operator
-from .graph import Graph, StreamNode
+from .graph import Graph, StreamNode, list_table_joins
 from .ordered_merge import OrderedMerge
 from .readers import ReadResult
 from .semantics import Semantics
@@ -39,6 +39,7 @@ class Pipeline:
         `ranges_ms` has each output's own `since_ms` and `emitted_ms`, which differ after an app has changed.
         """
         self.since_ms = since_ms
+        self.needs_due_times = any(node.includes_late for node in outputs) or bool(list_table_joins(outputs))
         self._merge = OrderedMerge(inputs)
         self._outputs = outputs
         self._inspect = inspect
@@ -89,6 +90,8 @@ class Pipeline:
     def feed(self, stream: int, arrived: ReadResult) -> None:
         self._merge.push(arrived.events)
         self._merge.push_late(arrived.late)
+        if self.needs_due_times:
+            self._merge.push_deferred(arrived.deferred)
         self._merge.advance_watermark(stream, arrived.watermark_ms)
 
     def step(self) -> tuple[Batch | None, list[list[Row]]]:
@@ -106,7 +109,9 @@ class Pipeline:
         if self._semantics is not None:
             self._semantics.inspect(partial(self._graph.get_last_batch, batch=batch))
         rows = [
-            [
+            _list_due_rows(node.name, one.since(first_ms), since_ms)
+            if node.includes_late
+            else [
                 _to_row(node.name, event)
                 for event in (
                     _drop_through(one.events, first_ms - 1) if node.is_final else _drop_before(one.late, first_ms)
@@ -146,6 +151,17 @@ def _drop_through(events: Sequence[Event], ms: int) -> Sequence[Event]:
 
 def _drop_before(late: Sequence[Event], ms: int) -> Sequence[Event]:
     return late if ms == NEVER_MS else [event for event in late if event[0] >= ms]
+
+
+def _list_due_rows(name: str, batch: Batch, since_ms: int) -> list[Row]:
+    rows: list[Row] = []
+    for due_ms, event in sort_by_due_time(batch):
+        if due_ms == event[0]:
+            rows.append(_to_row(name, event))
+        elif event[0] >= since_ms:
+            rows.append(row := LateRow(*_to_row(name, event)))
+            row.due_ms = due_ms
+    return rows
 
 
 def _to_row(name: str, event: Event) -> Row:

@@ -14,7 +14,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from ..errors import SourceError
-from ..model.events import NEVER_MS, Event
+from ..model.events import NEVER_MS, Deferred, Event
 from .records import Records, TickMessage, decode_events, get_offset_range
 from .resume_points import ResumePoints
 from .watermarks import WatermarkEstimator
@@ -29,11 +29,12 @@ _get_offset = attrgetter("offset")
 
 
 class ReadResult(NamedTuple):
-    """One input's new events, the events that it marked as late, and its watermark."""
+    """One input's new events, the events that it marked as late, its watermark, and the late events' due times."""
 
     events: Sequence[Event]
     late: Sequence[Event]
     watermark_ms: int
+    deferred: Sequence[Deferred] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,15 +124,16 @@ class ViewReader:
 
     def drain(self) -> ReadResult:
         """Remove and return the events up to the last tick that has been read in full, with its watermark."""
-        before = self._last
+        before, deferred = self._last, list[Deferred]()
         while self._ticks and (end_rank := get_end_rank(self._ticks[0], self._partition)) <= self._next_rank:
             tick = self._ticks.popleft()
+            deferred += [(self._last.watermark_ms + 1, event) for event in _pop_below(self._late, end_rank)]
             self._last = _Boundary(tick.n, tick.watermark, end_rank)
             self._boundaries.add(self._last)
         if self._last is before:
             return ReadResult((), (), before.watermark_ms)
-        end = self._last.end_rank
-        return ReadResult(_pop_below(self._events, end), _pop_below(self._late, end), self._last.watermark_ms)
+        late = [event for _, event in deferred]
+        return ReadResult(_pop_below(self._events, self._last.end_rank), late, self._last.watermark_ms, deferred)
 
     def find_resume_position(self, needed_ms: int) -> ResumePosition:
         """Return the position from which a restart reads every event at or after `needed_ms` again."""

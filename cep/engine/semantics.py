@@ -25,10 +25,18 @@ SHOWN_CHARS_MAX: Final = 80
 class Semantics:
     """The behaviour of one task. `topics` has the types that SQL gives the pinned attributes of each topic."""
 
-    def __init__(self, topics: Mapping[str, ColumnTypes], warnings: AppWarnings, *, is_corrected: bool) -> None:
+    def __init__(
+        self,
+        topics: Mapping[str, ColumnTypes],
+        warnings: AppWarnings,
+        *,
+        is_corrected: bool,
+        updates_from_ms: int | None = None,
+    ) -> None:
         self._topics = topics
         self._warnings = warnings
         self._is_corrected = is_corrected
+        self._updates_from_ms = updates_from_ms
         self._contexts: dict[StreamNode, OperatorContext] = {}
         self._tables: dict[StreamNode, TableJoin] = {}
 
@@ -39,7 +47,13 @@ class Semantics:
             self._check_join_keys(node, inputs)
         if node.written.make_with is None:
             return node.make()
-        context = OperatorContext(inputs[0], self._topics, self._warnings.add, is_corrected=self._is_corrected)
+        context = OperatorContext(
+            inputs[0],
+            self._topics,
+            self._warnings.add,
+            is_corrected=self._is_corrected,
+            updates_from_ms=self._updates_from_ms,
+        )
         operator = node.written.make_with(context)
         if context.probes:
             self._contexts[node] = context

@@ -18,7 +18,7 @@ from faust.utils.urls import urllist
 
 from ..engine.records import ROW_HEADER, encode_row
 from ..errors import PlanError
-from ..model.events import NEVER_MS, Row
+from ..model.events import NEVER_MS, Row, get_due_ms
 from .clients import (
     Brokers,
     OffsetCommit,
@@ -134,7 +134,7 @@ class RemoteTopicSink:
             await self._load_progress()
 
     async def hand(self, rows: Sequence[Row]) -> None:
-        missing = [row for row in rows if row.timestamp_ms > self._published_ms]
+        missing = [row for row in rows if get_due_ms(row) > self._published_ms]
         if not missing:
             return
         await self._topic.send_rows(missing, await self._delivery.producer())
@@ -143,7 +143,7 @@ class RemoteTopicSink:
                 # Commit the offset after the transaction marker, so that the group shows no lag.
                 self._end = max(self._end, settled.offset + 2)
         if self._transactions is not None:
-            self._published_ms = missing[-1].timestamp_ms
+            self._published_ms = get_due_ms(missing[-1])
             await self._transactions.commit_transaction({self._first: OffsetCommit(self._end, str(self._published_ms))})
 
     async def settle(self) -> None:

@@ -3,6 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import NamedTuple
 
 Value = str | int | float | bool | None
@@ -31,22 +32,30 @@ class Event(NamedTuple):
         return self[:4]
 
 
+Deferred = tuple[int, Event]
+"""A *due time* and a late event. The event is due 1 ms after the watermark of the tick before its own."""
+
+
 @dataclass(frozen=True, slots=True)
 class Batch:
     """Events in total order, all after the previous watermark. No later batch has events up to `watermark_ms`.
 
     `late` holds the events at or before the previous watermark, which arrived too late for an earlier batch.
+    `deferred` has late events again when the watermark passes their due time, which is the same on every replay. It is
+    empty in an agent's batches.
     """
 
     events: Sequence[Event]
     watermark_ms: int
     late: Sequence[Event] = ()
+    deferred: Sequence[Deferred] = ()
 
     def since(self, ms: int) -> "Batch":
         """Return the batch without the events before `ms`. Late events are kept."""
-        if not self.events or self.events[0][0] >= ms:
+        if not self.deferred and (not self.events or self.events[0][0] >= ms):
             return self
-        return Batch(self.events[bisect_left(self.events, (ms,)) :], self.watermark_ms, self.late)
+        deferred = [one for one in self.deferred if one[0] >= ms]
+        return Batch(self.events[bisect_left(self.events, (ms,)) :], self.watermark_ms, self.late, deferred)
 
     def parts(self, events_max: int) -> Iterator["Batch"]:
         """Split the batch into batches of at most `events_max` events.
@@ -60,6 +69,11 @@ class Batch:
             late = ()
         rest = (len(self.events) - 1) // events_max * events_max if self.events else 0
         yield Batch(self.events[rest:], self.watermark_ms, late)
+
+
+def sort_by_due_time(batch: Batch) -> list[Deferred]:
+    """Merge a batch's deferred events with the others, which are due at their timestamps and come last in a tie."""
+    return sorted([*batch.deferred, *((event[0], event) for event in batch.events)], key=itemgetter(0))
 
 
 def find_first_ms(batches: Iterable[Batch]) -> int | None:
@@ -79,3 +93,13 @@ class Row(NamedTuple):
     key: str
     timestamp_ms: int
     values: Attributes
+
+
+class LateRow(Row):
+    """The row of a late event. An output's progress counts it at `due_ms` instead of its timestamp."""
+
+    due_ms: int
+
+
+def get_due_ms(row: Row) -> int:
+    return row.due_ms if isinstance(row, LateRow) else row.timestamp_ms

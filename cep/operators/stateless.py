@@ -22,7 +22,8 @@ class StatelessOperator(ABC):
 
     def feed(self, *inputs: Batch) -> Batch:
         (batch,) = inputs
-        return Batch(self.apply(batch.events), batch.watermark_ms, self.apply(batch.late))
+        deferred = [(due_ms, one) for due_ms, event in batch.deferred for one in self.apply([event])]
+        return Batch(self.apply(batch.events), batch.watermark_ms, self.apply(batch.late), deferred)
 
     @abstractmethod
     def apply(self, events: Sequence[Event]) -> Sequence[Event]: ...

@@ -2,18 +2,20 @@
 
 The table holds the right stream's latest event for each key. A null value (tombstone), or a value without attributes,
 deletes the key's row. If rows are looked up by attributes, a record still replaces the previous record with the same
-key, even if that one belonged to another group.
+key, even if that one belonged to another group. A late update applies from its due time, unless its key has a newer
+one.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from ..model.events import Attributes, Batch, Event
+from ..model.events import NEVER_MS, Attributes, Batch, Event, sort_by_due_time
 from ..model.filled_attributes import FilledAttributes, with_fills
 from ..model.group_keys import Group, format_record_key, get_groups, to_values
 from .join_rows import JoinKeys, has_null, merge_attributes
 from .stateful import KeyedState
 from .table_keys import JSON_STARTS, decode_key, format_scalar, seems_encoded, to_key_text
+from .update_times import ENTRY_PREFIX, UpdateTimes
 
 # A join counts as unmatched after this many events without a row, or this much event time after the first of them.
 UNMATCHED_EVENTS: Final = 1_000
@@ -30,8 +32,19 @@ class TableJoin:
     `misses_encoded_keys` is set if an event finds no row in a table that has keys which the join does not decode.
     """
 
-    def __init__(self, pairing: JoinKeys, *, keeps_all: bool = True, decodes_keys: bool = False) -> None:
-        """Create an empty table. With `keeps_all`, events without a matching row are emitted too."""
+    def __init__(
+        self,
+        pairing: JoinKeys,
+        *,
+        keeps_all: bool = True,
+        decodes_keys: bool = False,
+        updates_from_ms: int | None = NEVER_MS,
+    ) -> None:
+        """Create an empty table. With `keeps_all`, events without a matching row are emitted too.
+
+        Late updates with timestamps before `updates_from_ms` are ignored, and all of them if it is None.
+        """
+        self._times = UpdateTimes(pairing.name, -NEVER_MS if updates_from_ms is None else updates_from_ms)
         self._pairing = pairing
         self._keeps_all = keeps_all
         self._is_by_key = not pairing.right_by
@@ -49,10 +62,11 @@ class TableJoin:
         return None
 
     def changes(self) -> Mapping[str, bytes | None]:
-        return self._rows.changes()
+        return self._rows.changes() | self._times.changes()
 
     def restore(self, entries: Iterable[tuple[str, bytes]]) -> None:
-        self._rows.restore(entries)
+        self._times.restore(entries := list(entries))
+        self._rows.restore(one for one in entries if not one[0].startswith(ENTRY_PREFIX))
         if not self._is_by_key:
             self._groups = {key: group for group, row in self._rows.items() if (key := row[0]) is not None}
         elif not self._decodes_keys:
@@ -62,13 +76,14 @@ class TableJoin:
         left_input, right_input = inputs
         table, output = self._rows.view, list[Event]()
         keeps_all, is_by_key, has_matched = self._keeps_all, self._is_by_key, self._has_matched
-        upcoming = zip(right_input.events, get_groups(right_input.events, self._pairing.right_by), strict=True)
+        updates = sort_by_due_time(right_input)
+        upcoming = zip(updates, get_groups([event for _, event in updates], self._pairing.right_by), strict=True)
         right, right_group = next(upcoming, (None, ()))
         groups = get_groups(left_input.events, self._pairing.by)
         for left, group, key in zip(left_input.events, groups, map(format_record_key, groups), strict=True):
             at_ms = left[0]
             while right is not None and right[0] <= at_ms:
-                self._put(right, right_group)
+                self._put(*right, right_group)
                 right, right_group = next(upcoming, (None, ()))
             row = None if None in group else table.get((key,) if is_by_key else group)
             if row is None and is_by_key and None not in group:
@@ -82,9 +97,9 @@ class TableJoin:
                 continue
             output.append(Event(at_ms, left[1], left[2], left[3], attributes, key, left[6]))
         if right is not None:
-            self._put(right, right_group)
+            self._put(*right, right_group)
             for right, right_group in upcoming:
-                self._put(right, right_group)
+                self._put(*right, right_group)
         self._has_matched = has_matched
         if not has_matched and table:
             self._count_misses(left_input, groups)
@@ -110,17 +125,23 @@ class TableJoin:
         ):
             self.unmatched = first[1:]
 
-    def _put(self, event: Event, group: Group) -> None:
+    def _put(self, due_ms: int, event: Event, group: Group) -> None:
         key = None if event.key is None else decode_key(event.key) if self._decodes_keys else to_key_text(event.key)
+        at_ms, times = event[0], self._times
+        if at_ms < min(due_ms, times.known_from_ms):
+            return
+        is_latest = key is None or times.advance((key,), at_ms)
         if self._is_by_key:
-            if key is None:
+            if key is None or not is_latest:
                 return
             if not self._decodes_keys and seems_encoded(key):
                 self._has_encoded_keys = True
             group = (key,)
         else:
-            self._reassign_key(key, group)
-        if not event[4]:
+            if not has_null(group) and not times.advance((None, *group), at_ms):
+                group = (None,)  # Another key has taken the group since, but this key still leaves its previous one.
+            self._reassign_key(key if is_latest else None, group)
+        if not event[4] or not is_latest:  # In time order, it would have replaced the group's row and then left.
             self._rows.pop(group, None)
         elif not has_null(group):
             row = self._pairing.rename_right(event[4])
@@ -129,7 +150,7 @@ class TableJoin:
     def _reassign_key(self, key: str | None, group: Group) -> None:
         """Assign a record key to a group, removing the key's previous row and the group's previous key."""
         if key is not None and (before := self._groups.pop(key, group)) != group:
-            del self._rows[before]
+            self._rows.pop(before, None)
         if has_null(group):
             return
         row = self._rows.view.get(group)

@@ -202,13 +202,14 @@ class InputDecoding:
             InputDecoder(pin, self._usage, stream, may_use_built_in=may_use_built_in) for stream, pin in enumerate(pins)
         ]
 
-    def make_semantics(self, pins: Pins) -> Semantics:
+    def make_semantics(self, pins: Pins, updates_from_ms: int | None = None) -> Semantics:
         """Return the behaviour of a task with these pins. Without pins, only its warnings depend on the types."""
         types: dict[str, ColumnTypes] = {}
         for topic, pin, source in zip(self._plan.topics, pins, self.sources, strict=True):
             known = source if pin is None else pin
             types[topic] = get_operand_types(known and known.schema, is_strict=pin is not None and pin.is_strict)
-        return Semantics(types, self.warnings, is_corrected=all(pin is not None and pin.is_corrected for pin in pins))
+        is_corrected = all(pin is not None and pin.is_corrected for pin in pins)
+        return Semantics(types, self.warnings, is_corrected=is_corrected, updates_from_ms=updates_from_ms)
 
     async def decode(self, stream: int, decoder: InputDecoder, records: Columns) -> None:
         """Set the records' attributes. The decoder's pin may change. Raises RegistryUnavailableError or SourceError."""

@@ -5,7 +5,7 @@ are the records from the tick's cut on whose timestamps the watermark has passed
 is above the offset of every event that a view has.
 """
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -14,10 +14,12 @@ import msgspec
 from store.model.events import Record
 
 from ..engine.columns import LATE_HEADER, Columns
-from ..engine.records import KEYED_VIEW, TickMessage
+from ..engine.readers import ResumePosition, get_end_rank
+from ..engine.records import KEYED_VIEW, TICKS_VIEW, TickMessage
 from ..kafka.clients import Consumer, TopicPartition
 from ..kafka.range_reader import RECORDS_MAX, TimeSpan, read_span
 from ..model.events import NEVER_MS
+from .start_offsets import fetch_ticks
 
 if TYPE_CHECKING:
     import sqlite3
@@ -54,6 +56,24 @@ def list_origins(records: Columns) -> list[Origin]:
             partition, offset = rest[1 : 1 + rest[0] // 2].split(b":")
             origins.append((int(partition), int(offset)))
     return origins
+
+
+class DueTimes:
+    """Finds the due times of a view's late events by ascending rank, and reads only the ticks up to them."""
+
+    def __init__(self, consumer: Consumer, topic: str, start: ResumePosition, partition: int | None) -> None:
+        self._consumer, self._view, self._partition = consumer, TopicPartition(topic + TICKS_VIEW, 0), partition
+        self._number, self._watermark_ms = start.tick, start.watermark_ms
+        self._next: deque[TickMessage] = deque()
+
+    async def find(self, rank: int) -> int:
+        while True:
+            if not self._next:
+                self._next += await fetch_ticks(self._consumer, self._view, self._number, RECORDS_MAX)
+            if rank < get_end_rank(self._next[0], self._partition):
+                return self._watermark_ms + 1
+            tick = self._next.popleft()
+            self._number, self._watermark_ms = tick.n, tick.watermark
 
 
 class LateEventScan:

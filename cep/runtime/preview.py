@@ -5,10 +5,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ..dsl.streams import MergeOutputs
 from ..engine.app_changes import Action
-from ..errors import SourceError, make_no_watermarks_error
+from ..errors import SourceError
 from ..kafka.clients import Consumer, TopicPartition, Topics, get_brokers, get_group_id
 from ..kafka.range_reader import open_consumer
 from .changes import add_columns, describe_output, plan_start
+from .source_remedies import explain_missing_views
 from .start_offsets import find_start_positions
 from .task import TaskInputs, load_commit
 
@@ -49,7 +50,7 @@ async def _preview_merge(
     for name in await topics.find_missing(plan.topics, is_read=True):
         raise SourceError(f"The app merges the topic {name!r}, which does not exist.")
     for source in await topics.find_missing(plan.sources, is_read=True):
-        raise make_no_watermarks_error(plan.topics[plan.sources.index(source)])
+        raise await explain_missing_views(get_brokers(app), merge, plan.topics[plan.sources.index(source)])
     start = await plan_start(app, merge, merges, consumer, topics)
     partitions = frozenset(
         [

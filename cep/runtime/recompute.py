@@ -1,7 +1,7 @@
 """Recomputes an app's rows for a time range from the retained events, without publishing or committing anything.
 
-The events that were on time are sorted in the views, so a replay needs no ticks: an input is complete up to the
-millisecond before its last event. However large a tick is, only a few fetches are in memory.
+The events that were on time are sorted in the views, so a replay needs ticks only for due times: an input is
+complete up to the millisecond before its last event. However large a tick is, only a few fetches are in memory.
 
 Late events are a further sorted input for each topic. With them, events take their partition and offset from the topic
 instead of the view, so that those with equal timestamps have the order that queries give them.
@@ -17,13 +17,12 @@ from ..dsl.start_position import format_time, get_initial_emitted_ms
 from ..dsl.streams import MergeOutputs, MergePlan
 from ..engine.attribute_usage import find_usage
 from ..engine.columns import Columns
-from ..engine.commit_metadata import CommitMetadata
 from ..engine.diagnostics import StreamDiagnostics
 from ..engine.graph import Graph, StreamNode
 from ..engine.input_decoder import InputDecoder
-from ..engine.layouts import match_records, read_layout
+from ..engine.layouts import find_updates_from_ms, match_records, read_layout
 from ..engine.pipeline import Pipeline
-from ..engine.readers import ReadResult, get_end_rank
+from ..engine.readers import ReadResult, ResumePosition, get_end_rank
 from ..engine.records import TICKS_VIEW, TickMessage, decode_events
 from ..errors import SourceError
 from ..kafka.clients import Brokers, Consumer, TopicPartition, Topics, committed
@@ -31,7 +30,7 @@ from ..kafka.range_reader import RangeReader, TimeSpan, open_consumer
 from ..model.events import NEVER_MS, Event, Row
 from .changes import adapt_pin, decode_commits
 from .input_decoding import InputDecoding, Pins, inherit_pins
-from .late_events import LATE_TABLES, LateEventScan, LateEventSpool, LateRecords, Origin, list_origins
+from .late_events import LATE_TABLES, DueTimes, LateEventScan, LateEventSpool, LateRecords, Origin, list_origins
 from .spool import open_spool
 from .start_offsets import fetch_last_tick, find_view_start
 from .task import fetch_pins
@@ -50,13 +49,21 @@ class _Inputs(NamedTuple):
     reader: RangeReader
     decoders: Sequence[InputDecoder]
     late: Sequence[Iterator[tuple[Columns, list[Origin]]]]
+    due_times: Sequence[DueTimes]
+    updates_from_ms: int
 
 
 class HistoryReplay:
     """Replays a merged stream whose topics commit watermarks."""
 
     def __init__(
-        self, brokers: Brokers, group: str, plan: MergePlan, decoding: InputDecoding, pins: Sequence[Pins]
+        self,
+        brokers: Brokers,
+        group: str,
+        plan: MergePlan,
+        decoding: InputDecoding,
+        pins: Sequence[Pins],
+        updates_from_ms: Mapping[int, int],
     ) -> None:
         """Create a replay. `group` is used only for authorization, and `pins` has an entry for each task."""
         self._brokers = brokers
@@ -64,6 +71,7 @@ class HistoryReplay:
         self._plan = plan
         self._decoding = decoding
         self._pins = pins
+        self._updates_from_ms = updates_from_ms
 
     async def rows(
         self, outputs: Sequence[StreamNode], span: RowTimeRange, *, includes_late: bool = False
@@ -75,7 +83,13 @@ class HistoryReplay:
             events = await stack.enter_async_context(open_consumer(self._brokers, self._group))
             ticks = await stack.enter_async_context(open_consumer(self._brokers, None))
             lasts = [await fetch_final_tick(ticks, topic, span) for topic in plan.topics]
-            spool = None
+            spool, last_ms = None, span.end_ms - 1
+            if (
+                not includes_late
+                and any(node.includes_late for node in outputs)
+                and any(one.ends.late for one in lasts)
+            ):
+                last_ms = min(one.watermark for one in lasts)  # Any later tick may have late events of the range.
             if includes_late:
                 spool = LateEventSpool(stack.enter_context(open_spool(LATE_TABLES)), is_keyed=is_keyed)
                 for stream, (topic, last) in enumerate(zip(plan.topics, lasts, strict=True)):
@@ -83,28 +97,31 @@ class HistoryReplay:
                         spool.add(stream, found)
             for task, pins in enumerate(self._pins):
                 views = [TopicPartition(source, task) for source in plan.sources]
-                ranges = {
-                    view: range(
-                        await self._find_start(events, ticks, topic, view, needed.since_ms),
-                        get_end_rank(last, task if is_keyed else None),
-                    )
-                    for topic, view, last in zip(plan.topics, views, lasts, strict=True)
-                }
+                ranges, due_times, partition = (
+                    dict[TopicPartition, range](),
+                    list[DueTimes](),
+                    task if is_keyed else None,
+                )
+                for topic, view, last in zip(plan.topics, views, lasts, strict=True):
+                    start = await self._find_start(events, ticks, topic, view, needed.since_ms)
+                    ranges[view] = range(start.offsets[task], get_end_rank(last, partition))
+                    due_times.append(DueTimes(ticks, topic, start, partition))
                 late = [] if spool is None else [spool.read(stream, task) for stream in range(len(views))]
-                inputs = _Inputs(views, RangeReader(events, ranges), self._decoding.make_decoders(pins), late)
-                async for rows in self._replay(inputs, outputs, span):
-                    yield rows
+                decoders, from_ms = self._decoding.make_decoders(pins), self._updates_from_ms.get(task, NEVER_MS)
+                inputs = _Inputs(views, RangeReader(events, ranges), decoders, late, due_times, from_ms)
+                async for rows in self._replay(inputs, outputs, span._replace(end_ms=last_ms + 1)):
+                    yield [[row for row in some if row.timestamp_ms < span.end_ms] for some in rows]
 
     async def _find_start(
         self, events: Consumer, ticks: Consumer, topic: str, view: TopicPartition, from_ms: int
-    ) -> int:
+    ) -> ResumePosition:
         resume = await find_view_start(events, ticks, topic, view, from_ms, is_keyed=self._plan.key is not None)
         if from_ms == NEVER_MS and resume.tick:
             raise SourceError(
                 f"The oldest events of {topic!r} were deleted, but all events are needed. Start at a later time,"
                 " or leave out the results that depend on events of any age."
             )
-        return resume.offsets[view.partition]
+        return resume
 
     async def _replay(
         self, inputs: _Inputs, outputs: Sequence[StreamNode], span: RowTimeRange
@@ -118,7 +135,9 @@ class HistoryReplay:
             emitted_ms=get_initial_emitted_ms(span.since_ms),
             since_ms=span.since_ms,
             inspect=partial(diagnostics.inspect, 0),
-            semantics=self._decoding.make_semantics([decoder.pin for decoder in inputs.decoders]),
+            semantics=self._decoding.make_semantics(
+                [decoder.pin for decoder in inputs.decoders], inputs.updates_from_ms
+            ),
         )
         while pipeline.watermark_ms < last_ms:
             for number, arrived in (await self._read_next(inputs, pipeline, last_ms)).items():
@@ -133,35 +152,35 @@ class HistoryReplay:
     async def _read_next(self, inputs: _Inputs, pipeline: Pipeline, last_ms: int) -> Mapping[int, ReadResult]:
         """Read from the input that holds the watermark back, and from other views while few events are buffered."""
         views, reader, slowest = inputs.views, inputs.reader, pipeline.slowest
-        found: dict[int, Sequence[Event]] = {}
+        found: dict[int, ReadResult] = {}
         if (stream := slowest - len(views)) >= 0:
             if (chunk := next(inputs.late[stream], None)) is not None:
-                found[slowest] = await self._decode(inputs, stream, *chunk)
+                found[slowest] = await self._decode(inputs, stream, *chunk, defers=False)
         elif views[slowest] in reader.unread:
             open_views = {view for view, ms in zip(views, pipeline.complete_ms, strict=False) if ms < last_ms}
             wanted = {views[slowest]} if pipeline.waiting_count > ALIGN_ABOVE_EVENTS else open_views & reader.unread
-            found[slowest] = ()
+            found[slowest] = ReadResult((), (), NEVER_MS)
             for view, records in (await reader.poll(wanted)).items():
                 stream = views.index(view)
-                found[stream] = await self._decode(
-                    inputs, stream, records, list_origins(records) if inputs.late else ()
-                )
+                origins = list_origins(records) if inputs.late else ()
+                found[stream] = await self._decode(inputs, stream, records, origins, defers=pipeline.needs_due_times)
         if not found:
             return {slowest: ReadResult((), (), last_ms)}
-        return {
-            number: ReadResult(events, (), min(last_ms, events[-1].timestamp_ms - 1))
-            for number, events in found.items()
-            if events
-        }
+        return {number: one._replace(watermark_ms=min(last_ms, one.watermark_ms)) for number, one in found.items()}
 
-    async def _decode(self, inputs: _Inputs, stream: int, records: Columns, origins: Sequence[Origin]) -> list[Event]:
-        """Convert the records that are not marked as late to events, at their origins if those are given."""
+    async def _decode(
+        self, inputs: _Inputs, stream: int, records: Columns, origins: Sequence[Origin], *, defers: bool
+    ) -> ReadResult:
+        """Convert records to events. With `origins`, they take those positions, and the late ones are left out."""
         await self._decoding.decode(stream, inputs.decoders[stream], records)
-        events, _ = decode_events(records, stream)
-        if not origins:
-            return events
-        kept = (origin for row, origin in enumerate(origins) if row not in records.late)
-        return [Event(one[0], stream, *origin, *one[4:]) for one, origin in zip(events, kept, strict=True)]
+        events, late = decode_events(records, stream)
+        if origins:
+            kept = (origin for row, origin in enumerate(origins) if row not in records.late)
+            events = [Event(one[0], stream, *origin, *one[4:]) for one, origin in zip(events, kept, strict=True)]
+        deferred = [(await inputs.due_times[stream].find(one.offset), one) for one in late if defers and not origins]
+        return ReadResult(
+            events, (), max([NEVER_MS, *(some[-1][0] - 1 for some in (events, deferred) if some)]), deferred
+        )
 
 
 def find_input_span(outputs: Sequence[StreamNode], span: RowTimeRange) -> TimeSpan:
@@ -213,19 +232,25 @@ async def make_replay(
         states = decode_commits(await committed(consumer, None))
     decoding = InputDecoding(merge, on_warning, brokers)
     decoding.update_sources(await decoding.fetch_sources(Topics(brokers)))
+    updates_from_ms: dict[int, int] = {}
     for partition, state in states.items():
-        if partition.topic == plan.sources[0] and partition.partition in by_task and state.plans != merge.fingerprint:
-            by_task[partition.partition] = _adapt_pins(by_task[partition.partition], decoding, merge, state)
+        if partition.topic == plan.sources[0] and (task := partition.partition) in by_task:
+            resumed = [node for node, _ in merge.outputs]
+            if state.plans != merge.fingerprint:
+                records = match_records(merge.outputs, read_layout(state, merge.outputs, plan.key))
+                resumed = [node for node, record in zip(resumed, records, strict=True) if record is not None]
+                by_task[task] = _adapt_pins(by_task[task], decoding, resumed)
+            updates_from_ms[task] = find_updates_from_ms(state, resumed)
     pins = inherit_pins(next(iter(by_task.values()))) if by_task else decoding.make_pins()
     decoding.check_pins(pins)
     if not by_task:
         await decoding.check_attributes(brokers, pins)
-    return HistoryReplay(brokers, group, plan, decoding, [by_task.get(task, pins) for task in range(task_count)])
+    return HistoryReplay(
+        brokers, group, plan, decoding, [by_task.get(task, pins) for task in range(task_count)], updates_from_ms
+    )
 
 
-def _adapt_pins(pins: Pins, decoding: InputDecoding, merge: MergeOutputs, state: CommitMetadata) -> Pins:
+def _adapt_pins(pins: Pins, decoding: InputDecoding, resumed: Sequence[StreamNode]) -> Pins:
     """Return the pins that a worker would have, for an app whose code has changed since its last commit."""
-    records = match_records(merge.outputs, read_layout(state, merge.outputs, merge.plan.key))
-    resumed = [node for (node, _), record in zip(merge.outputs, records, strict=True) if record is not None]
     usage, pairs = find_usage(resumed, len(pins)), zip(pins, decoding.make_pins(), strict=True)
     return [adapt_pin(pin, current, usage, stream) for stream, (pin, current) in enumerate(pairs)]

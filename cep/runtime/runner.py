@@ -24,6 +24,7 @@ from ..dsl.start_position import Backfill, get_since_ms
 from ..dsl.streams import Address, EventStream, MergeContext, MergeOutputs, MergePlan, check_topics
 from ..dsl.windows import Duration
 from ..engine.app_changes import Action
+from ..engine.app_warnings import QuotingWarning
 from ..engine.attribute_usage import find_usage
 from ..engine.column_types import ColumnTypes
 from ..engine.diagnostics import StreamDiagnostics
@@ -36,7 +37,7 @@ from ..engine.records import (
     decode_tick,
     get_offset_range,
 )
-from ..errors import OutputError, PlanError, RegistryUnavailableError, SourceError, make_no_watermarks_error
+from ..errors import OutputError, PlanError, RegistryUnavailableError, SourceError
 from ..kafka.agent_writes import AgentWrites
 from ..kafka.changelog import CONFIGS, Changelog, get_changelog_topic
 from ..kafka.clients import (
@@ -79,6 +80,7 @@ from .changes import MergeStart, add_columns, check_outputs, describe_output, fe
 from .gc_tuning import raise_gc_threshold
 from .input_decoding import InputDecoding, Pins, inherit_pins
 from .progress import Progress
+from .source_remedies import explain_idle_table, explain_missing_views, find_tables
 from .status_reports import AppIdentity, build_empty_report, build_report, describe_crash
 from .task import StreamTask, TaskInputs, TaskOutputs, compute_fingerprint, fetch_pins
 from .version_fencing import fence_versions
@@ -90,6 +92,8 @@ RECORDS_MAX = 8_192
 RETRY_S = 1.0
 # How often a worker checks whether the schema of an input topic has changed.
 SOURCES_EVERY_S = 30.0
+# A table counts as idle if it holds events back at the same watermark for this long.
+IDLE_TABLE_S = 7.0
 # On a rebalance or a stop, a worker has this long to finish its step and commit, plus the time of its operators.
 HANDOVER_S = 5.0
 # Its clients then have this long to finish their current work, and as long again to close.
@@ -495,6 +499,29 @@ class Runner(Service):
                 log.debug("%s cannot check its result topics: %r", self._group, error)
             await self.sleep(SOURCES_EVERY_S)
 
+    @Service.task
+    async def _watch_tables(self) -> None:
+        merge, before, texts = self.merge_outputs, set[tuple[str, int]](), dict[str, QuotingWarning]()
+        explain = partial(explain_idle_table, get_brokers(self._app), merge)
+        while (tables := find_tables(merge)) and not self.should_stop:
+            step_count = self._progress.step_count
+            await self.sleep(IDLE_TABLE_S)
+            held = {
+                (self._plan.topics[one.slowest], one.watermark_ms)
+                for one in (task.pipeline for task in self._active_tasks or ())
+                if one.waiting_count
+                and one.watermark_ms < max(one.complete_ms)
+                and self._progress.step_count > step_count
+            }
+            try:
+                texts = {
+                    topic: texts.get(topic) or await explain(topic) for topic, _ in held & before if topic in tables
+                }
+            except Exception as error:  # noqa: BLE001 - the consumer reports a broker that fails
+                log.debug("%s cannot describe its tables: %r", self._group, error)
+            self._decoding.warnings.replace("tables", texts)
+            before = held
+
     def _make_report(self, *, is_over: bool = False) -> bytes | None:
         """Build the status report, or return None unless this worker has the first task.
 
@@ -598,7 +625,8 @@ class Runner(Service):
                 if self.should_stop:
                     return
             for source in await topics.find_missing(self._sources, is_read=True):
-                raise make_no_watermarks_error(self._plan.topics[self._sources.index(source)])
+                topic = self._plan.topics[self._sources.index(source)]
+                raise await explain_missing_views(get_brokers(self._app), self.merge_outputs, topic)
             while (start := await self._plan_start(topics)) is None:
                 await self.sleep(RETRY_S)
                 if self.should_stop:

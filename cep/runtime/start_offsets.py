@@ -198,9 +198,15 @@ def _check_not_deleted(topic: str, first: int, first_ms: int | None, from_ms: in
 
 
 async def _fetch_tick(ticks: Consumer, tick_partition: TopicPartition, offset: int) -> TickMessage:
+    return (await fetch_ticks(ticks, tick_partition, offset, 1))[0]
+
+
+async def fetch_ticks(
+    ticks: Consumer, tick_partition: TopicPartition, offset: int, count_max: int
+) -> list[TickMessage]:
     ticks.assign([tick_partition])
     ticks.seek(tick_partition, offset)
     while True:
-        found = await ticks.getmany(timeout_ms=POLL_MS, max_records=1)
-        for record in found.get(tick_partition, ()):
-            return decode_tick(record.value)
+        found = await ticks.getmany(timeout_ms=POLL_MS, max_records=count_max)
+        if records := found.get(tick_partition):
+            return [decode_tick(record.value) for record in records]

@@ -18,8 +18,8 @@ from ..engine.app_changes import ChangePlanner, TaskPlan
 from ..engine.attribute_usage import find_usage
 from ..engine.commit_metadata import CommitMetadata, Layout, encode_metadata
 from ..engine.diagnostics import StreamDiagnostics
-from ..engine.graph import StreamNode
-from ..engine.layouts import hash_plan, make_layout, wire_outputs
+from ..engine.graph import StreamNode, is_source_stream, list_table_joins
+from ..engine.layouts import find_updates_from_ms, hash_plan, make_layout, wire_outputs
 from ..engine.pins import Pin
 from ..engine.pipeline import Pipeline
 from ..engine.readers import ResumePosition, TopicReader, ViewReader
@@ -31,13 +31,14 @@ from ..kafka.clients import Consumer, OffsetCommit, TopicPartition, committed
 from ..kafka.delivery import Delivery
 from ..kafka.sinks import BatchOutlet, Sink, TopicSink
 from ..kafka.topic_sinks import RemoteTopic
-from ..model.events import NEVER_MS, Batch, Row
+from ..model.events import NEVER_MS, Batch, Row, get_due_ms
 from .changes import CONTINUE, adapt_pin, check_outputs, decode_commits, parse_commit
 from .input_decoding import InputDecoding, Pins, make_replaced_error
-from .start_offsets import choose_earlier, find_start_positions
+from .start_offsets import choose_earlier, fetch_last_tick, find_start_positions
 from .status_reports import EmittedRows
 
 COMMIT_EVERY_S: Final = 1.0
+LATE_WARNING_EVERY_S: Final = 60.0
 # A task that fetches this many records and has more to read is catching up, and may commit only at the interval.
 MANY_RECORDS: Final = 4_096
 # Watermark alignment: above this many buffered events, inputs that are ahead pause until the slowest catches up.
@@ -106,7 +107,7 @@ class StreamTask:
         self._may_wait = not task_outputs.outlets and all(
             isinstance(sink, TopicSink) for _, sink in task_outputs.outputs
         )
-        self._logged_late_count = 0
+        self._logged_late_count, self._warn_after_s = 0, 0.0
         self._layout, self._has_new_layout = Layout(), False
         self._last_rows_ms: list[int | None] = []
         self.emitted_rows = EmittedRows([(node.name, sink.name) for node, sink in task_outputs.outputs])
@@ -144,7 +145,8 @@ class StreamTask:
         )
         self._layout = make_layout(wiring.outputs, [one.record for one in change.outputs], change.layout)
         self._last_rows_ms = [one.last for one in self._layout.outputs]
-        self._has_new_layout = change.is_changed
+        self._updates_from_ms = await self._choose_updates_from_ms(last, change)
+        self._has_new_layout = change.is_changed or (last is not None and last.updates_from != self._updates_from_ms)
         restored, has_moved_state = await self._restore_state(last, wiring.state_names)
         for partitions, resume in zip(self._inputs.by_stream, resumes, strict=True):
             for partition in partitions:
@@ -159,7 +161,7 @@ class StreamTask:
             begins_ms=wiring.begins_ms,
             restored=restored,
             inspect=None if self._diagnostics is None else partial(self._diagnostics.inspect, self.number),
-            semantics=decoding.make_semantics(self.pins),
+            semantics=decoding.make_semantics(self.pins, self._updates_from_ms),
         )
         log.info("%s starts at %s. Rows were already emitted up to %s.", self._group, resumes, self.pipeline.emitted_ms)
         is_committed = self._plan.is_committed
@@ -171,6 +173,15 @@ class StreamTask:
         self._topics = [] if is_committed else [self._make_topic_reader(n, resume) for n, resume in enumerate(resumes)]
         if has_moved_state:
             await self.commit()  # The transaction must not stay open while other tasks restore their state.
+
+    async def _choose_updates_from_ms(self, last: CommitMetadata | None, change: TaskPlan) -> int | None:
+        if self._ticks is None or not list_table_joins(one.node for one in change.outputs):
+            return None
+        published_ms = NEVER_MS
+        if last is not None and last.updates_from is None and not self._may_wait:
+            # Agents and other brokers are outside the transaction, so they may have rows beyond the last commit.
+            published_ms = min([(await fetch_last_tick(self._ticks, one)).watermark for one in self._plan.topics])
+        return find_updates_from_ms(last, [one.node for one in change.outputs if one.is_resumed], published_ms)
 
     def _adapt_pins(self, change: TaskPlan) -> Pins | None:
         """Return the committed pins, with the declarations that the outputs need now."""
@@ -299,7 +310,7 @@ class StreamTask:
         for index, rows in enumerate(rows_by_plan):
             if rows:
                 self._has_emitted = True
-                self._last_rows_ms[index] = max(self._last_rows_ms[index] or NEVER_MS, rows[-1].timestamp_ms)
+                self._last_rows_ms[index] = max(self._last_rows_ms[index] or NEVER_MS, get_due_ms(rows[-1]))
         if time.monotonic() - self._committed_at_s >= COMMIT_EVERY_S:
             return True
         return self._has_emitted and not (self._is_behind and self._may_wait and may_defer)
@@ -362,20 +373,37 @@ class StreamTask:
                     states=0 if self._changelog is None else self._changelog.end,
                     pin=pin,
                     layout=self._layout,
+                    updates_from=self._updates_from_ms,
                 )
                 offsets[one] = OffsetCommit(resume.offsets[one.partition], encode_metadata(state))
-        if pipeline.late_count > self._logged_late_count:
-            log.warning(
-                "%s: %s events have arrived late so far and are not included in any final window. To include"
-                " such events, raise the topic's lateness.ms above their delay, or publish corrected rows with"
-                " revised(). To recompute a range with them, use `timesplit cep backfill --include-late`.",
-                self._group,
-                pipeline.late_count,
-            )
-            self._logged_late_count = pipeline.late_count
+        self._warn_of_late_events()
         if is_committed := await self._delivery.commit(self._consumer, offsets):
             self._committed_pins, self._has_new_layout = pins, False
         return is_committed
+
+    def _warn_of_late_events(self) -> None:
+        if (count := self.pipeline.late_count) == self._logged_late_count or time.monotonic() < self._warn_after_s:
+            return
+        self._logged_late_count, self._warn_after_s = count, time.monotonic() + LATE_WARNING_EVERY_S
+        if not (nodes := [node for node, _ in self._outputs if not node.includes_late]):
+            return
+        advice = "To include such events, raise lateness= in cep.merge() above their delay."
+        if self._plan.is_committed:
+            advice = (
+                "Late updates of tables still apply to later events. " * (self._updates_from_ms is not None)
+                + "Pass include_late=True to to() or rows() of a stateless output. " * any(map(is_source_stream, nodes))
+                + "To include such events in all outputs, raise the topic's lateness.ms above their delay. Windows can"
+                " publish corrected rows with revised(). To recompute a range, use"
+                " `timesplit cep backfill --include-late`."
+            )
+        names = ", ".join(dict.fromkeys(node.name for node in nodes if node.is_final)) or "windows"
+        log.warning(
+            "%s: %s events have arrived late so far and are in no final row of %s. %s",
+            self._group,
+            count,
+            names,
+            advice,
+        )
 
     def _make_topic_reader(self, stream: int, resume: ResumePosition) -> TopicReader:
         now_ms = time.time_ns() // 1_000_000

@@ -12,7 +12,7 @@ from ..dsl.streams import MergeOutputs
 from ..engine.commit_metadata import decode_metadata
 from ..engine.graph import StreamNode
 from ..engine.records import KEYED_VIEW, ROW_HEADER, TICKS_VIEW, TIME_VIEW, encode_row
-from ..errors import BufferFullError, SourceError, make_no_watermarks_error
+from ..errors import BufferFullError, SourceError
 from ..kafka.clients import (
     TopicPartition,
     Topics,
@@ -23,8 +23,9 @@ from ..kafka.clients import (
     is_exactly_once,
 )
 from ..kafka.range_reader import open_consumer, read_span
-from ..model.events import Row
+from ..model.events import Row, get_due_ms
 from .recompute import RowTimeRange, check_committed, fetch_final_tick, find_input_span, make_replay, read_late_events
+from .source_remedies import explain_missing_views
 from .start_offsets import fetch_last_tick
 
 if TYPE_CHECKING:
@@ -122,6 +123,7 @@ async def count_late_events(
 ) -> list[LateEventCount]:
     """Count the late events that the rows of a time range omit, for each topic that has any. Raises SourceError."""
     brokers, counts = get_brokers(app), list[LateEventCount]()
+    merges = select_outputs(merges, lambda node, _sink: not node.includes_late)
     for topic in dict.fromkeys(topic for one in merges for topic in one.plan.topics):
         readers = [one for one in merges if topic in one.plan.topics]
         needed = find_input_span([node for one in readers for node, _ in one.outputs], span)
@@ -170,7 +172,9 @@ async def check_streams(app: "faust.App", merges: Sequence[MergeOutputs]) -> Non
         for name in await topics.find_missing(names, is_read=True):
             raise SourceError(f"The app merges the topic {name!r}, which does not exist.")
         for view in await topics.find_missing([name + TICKS_VIEW for name in names], is_read=True):
-            raise make_no_watermarks_error(view.removesuffix(TICKS_VIEW))
+            name = view.removesuffix(TICKS_VIEW)
+            merge = next(one for one in merges if name in one.plan.topics)
+            raise await explain_missing_views(get_brokers(app), merge, name)
 
 
 async def fetch_final_end_ms(app: "faust.App", merges: Sequence[MergeOutputs]) -> int:
@@ -191,8 +195,14 @@ async def verify_outputs(
     published = select_published(merges)
     publishers = {get_result_name(*output): one for one in published for output in one.outputs}
     expected: dict[str, dict[str, RowDigest]] = {topic: {} for topic in publishers}
+    # A worker keeps adding late rows to the range. They are required up to its commit, and the replay must come last.
+    with_late = select_outputs(published, lambda node, _sink: node.includes_late)
+    end_ms = max(span.end_ms, (await fetch_published_range(app, with_late)).end_ms) if with_late else span.end_ms
+    actual = {topic: await _digest_rows(read_output(app, one, topic, span)) for topic, one in publishers.items()}
     async with aclosing(recompute_rows(app, published, span, on_warning)) as recomputed:
         async for result, row in recomputed:
+            if get_due_ms(row) >= end_ms and row.row_id not in actual[result][0]:
+                continue
             digests = expected[result]
             digests[row.row_id] = _make_digest(row.timestamp_ms, row.key.encode(), encode_row(row))
             _check_row_limit(digests)
@@ -203,13 +213,7 @@ async def verify_outputs(
         if not (is_exactly_once(app) if one.exactly_once is None else one.exactly_once)
     }
     return [
-        _compare(
-            topic,
-            digests,
-            *await _digest_rows(read_output(app, publishers[topic], topic, span)),
-            is_once=topic not in may_repeat,
-        )
-        for topic, digests in expected.items()
+        _compare(topic, digests, *actual[topic], is_once=topic not in may_repeat) for topic, digests in expected.items()
     ]
 
 
