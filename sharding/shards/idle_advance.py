@@ -61,7 +61,9 @@ def update_silence(silence: Silence | None, sample: TopicSample) -> Silence:
     if silence is not None and sample.end_offsets == silence.last.end_offsets:
         trusted_offset_ms = silence.trusted_offset_ms
         if not _is_interrupted(silence, sample):
-            since_ms, anchor_ms = silence.since_ms, silence.anchor_ms
+            # Event time continues from a seal that has moved the watermark ahead of it.
+            since_ms = silence.since_ms
+            anchor_ms = max(silence.anchor_ms, sample.reached_ms - (sample.at_ms - since_ms))
     return Silence(since_ms=since_ms, anchor_ms=anchor_ms, trusted_offset_ms=trusted_offset_ms, last=sample)
 
 

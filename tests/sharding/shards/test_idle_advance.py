@@ -31,6 +31,11 @@ def test_the_watermark_follows_the_clock_once_the_topic_is_idle():
     assert compute_idle_watermark(wait(begin(), 20), TickRule.from_configs({})) is None
 
 
+def test_the_watermark_continues_from_a_seal_during_the_silence():
+    sealed = wait(wait(begin(24 * HOUR_MS), 9), 1, reached_ms=WALL_MS + 10_000)
+    assert compute_idle_watermark(wait(sealed, 10), RULE) == WALL_MS + 12_000
+
+
 def test_an_event_from_the_future_does_not_move_the_watermark_past_the_clock():
     assert compute_idle_watermark(wait(begin(-HOUR_MS), 40), RULE) == WALL_MS + 32_000
 
