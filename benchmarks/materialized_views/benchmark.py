@@ -5,6 +5,7 @@ compiler threads. The parts are:
 
 - `backfill`: the time from CREATE until a query counts all rows, over that of the plain query read in full as JSON.
   The source is sealed, and has 10,000 trades of 100 symbols a minute. The two alternate, after an untimed round.
+- `current`: the time of queries of `__current`, over that of the stored rows and the open window queried separately.
 - `questdb`: the CPU of that backfill on both servers, and of steady ingest with and without the candles. QuestDB
   refreshes either after each write, which is its default, or once per window, as Timesplit does. Its idle workers are
   set to sleep early, because their spinning would hide the cost of the work.
@@ -28,12 +29,13 @@ from benchmarks.runner.options import option
 from benchmarks.runner.results import check_target, machine
 
 from .backfill import load_history, measure_backfills
+from .current import measure_current
 from .idle import count_idle_entries
 from .latency import measure_single_p99_ms
 from .mix import measure_mix
 from .questdb import compare_with_questdb
 
-PARTS = ("backfill", "questdb", "mix", "latency", "idle")
+PARTS = ("backfill", "current", "questdb", "mix", "latency", "idle")
 BACKFILL_RATIO_MAX, CPU_RATIO_MAX, P99_MAX_MS = 3, 1.25, 1_500
 
 OPTIONS = [
@@ -61,6 +63,8 @@ def run(args: argparse.Namespace) -> None:
                     targets[f"{BACKFILL_RATIO_MAX} times the plain query for {name}"] = ratio <= BACKFILL_RATIO_MAX
             if "questdb" in args.parts:
                 compare_with_questdb(node, history, args)
+    if "current" in args.parts:
+        targets["twice the separate queries for __current"] = measure_current(args.events, args.rounds) <= 2
     if "mix" in args.parts:
         ratio, p99_ms = measure_mix(args)
         targets[f"{CPU_RATIO_MAX} times the CPU of the mix"] = ratio <= CPU_RATIO_MAX

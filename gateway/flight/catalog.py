@@ -99,17 +99,17 @@ def _list_tables(command: pb.CommandGetTables, topics: Mapping[str, Topic], clie
     if not _matches_schema(command) or (types and not types & {TABLE, TABLE_ALIAS}):
         topics = {}
     pattern = command.table_name_filter_pattern if command.HasField("table_name_filter_pattern") else "%"
-    matching = [topic for name, topic in topics.items() if matches(pattern, name)]
-    tables = _make_table(_TABLES, [(CATALOG, SCHEMA, topic.name, TABLE) for topic in matching])
+    matching = sorted(name for name in topics if matches(pattern, name))
+    tables = _make_table(_TABLES, [(CATALOG, SCHEMA, name, TABLE) for name in matching])
     if not command.include_schema:
         return tables
-    schemas = pa.array([announce_schema(_describe_table(topic), client) for topic in matching], pa.binary())
+    schemas = pa.array([announce_schema(_describe_table(one, topics[one]), client) for one in matching], pa.binary())
     return tables.append_column(_required_field("table_schema", pa.binary()), schemas)
 
 
-def _describe_table(topic: Topic) -> pa.Schema:
+def _describe_table(table: str, topic: Topic) -> pa.Schema:
     """Return the schema of a topic's table, with the metadata of each column."""
-    location = {"CATALOG_NAME": CATALOG, "SCHEMA_NAME": SCHEMA, "TABLE_NAME": topic.name}
+    location = {"CATALOG_NAME": CATALOG, "SCHEMA_NAME": SCHEMA, "TABLE_NAME": table}
     return pa.schema(
         [
             to_flight_field(field.with_nullable(name not in REQUIRED_COLUMNS), TYPE_NAME=type_name, **location)

@@ -19,6 +19,7 @@ from sharding.access.interfaces import Requester
 from sharding.api.node import NodeApi
 from store.inspection.topic_warnings import warnings_metadata
 
+from ..sql.current_tables import list_current_tables
 from ..sql.information_schema import list_readable_topics
 from ..sql.result_schema import Parameters
 from ..sql.service import SqlService
@@ -71,6 +72,7 @@ class FlightSql:
         """Execute a command and return its result. Raises FlightError and the errors of `SqlService.query`."""
         if not isinstance(request, QueryCommand):
             topics = list_readable_topics(self.node, requester)
+            topics |= list_current_tables(self.node, topics)
             table = await anyio.to_thread.run_sync(run_metadata_command, request, topics, self.version, client)
             return FlightResult(table.schema, _iter_batches(table))
         text, values = _parse_statement(request)

@@ -66,6 +66,7 @@ def build_direct_plan(
         paths=paths,
         topic=statement.tables[select.scope.table],
         is_latest=bool(statement.latest),
+        is_current=bool(statement.current),
         topic_schema=topic_schema,
         schema=schema,
         is_postgresql=statement.is_postgresql,

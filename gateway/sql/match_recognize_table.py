@@ -67,7 +67,7 @@ def plan_match(clause: MatchClause, node: NodeApi, requester: Requester | None, 
     """Resolve the topic of a MATCH_RECOGNIZE clause, and validate and plan the clause. Raises: InvalidQueryError."""
     tables = TableResolver(node, requester)
     if (name := tables.resolve(clause.table)) is None:
-        if (whole := tables.resolve_latest(clause.table)) is not None:
+        if (whole := tables.resolve_derived(clause.table)) is not None:
             raise InvalidQueryError(f"MATCH_RECOGNIZE needs all events of a topic, so use {whole} as its input.")
         raise NoTableError(".".join(clause.table))
     topic = node.topics.get(name)

@@ -12,8 +12,10 @@ from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.errors import ShardingError
-from store.model.events import TIMESTAMP_MS_MIN
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.identifiers import unquote_name
+
+from .overlays import Overlay
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -38,12 +40,15 @@ def list_view_queries(node: NodeApi, readable: Container[str]) -> dict[str, str 
     }
 
 
-async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[dict[str, object]]:
+async def fetch_view_rows(
+    node: NodeApi, requester: Requester | None
+) -> tuple[list[dict[str, object]], dict[str, Overlay]]:
     """Describe the readable materialized views. A query and its errors are shown only with `Read` on its topics."""
 
     def is_allowed(operation: Operation, name: str) -> bool:
         return requester is None or node.access.is_allowed(requester, operation, ResourceType.TOPIC, name)
 
+    overlays: dict[str, Overlay] = {}  # They limit each view to the rows of its listed position.
     may_read = partial(is_allowed, Operation.READ)
 
     async def describe(name: str, definition: ViewDefinition) -> dict[str, object]:
@@ -55,13 +60,14 @@ async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[di
             "owner": definition.owner,
         }
         try:
-            status = await node.materialized.fetch_status(node.topics.get(name).topic_id.bytes)
+            status = await node.materialized.fetch_status((view := node.topics.get(name)).topic_id.bytes)
         except ShardingError as error:
             cause = f"The leader of the materialized view does not respond. {error}"
         else:
             cause, position = status.error, status.position
             skipped_ms = max([position.skipped_before_ms, *(one.end_ms for one in [position.incomplete] if one.count)])
             times = {"complete_before": position.complete_before_ms, "skipped_before": skipped_ms}
+            overlays[name] = Overlay(view, status.end_offset, ((position.complete_before_ms, TIMESTAMP_MS_MAX),))
             row |= {column: ms for column, ms in times.items() if ms > TIMESTAMP_MS_MIN}
             row |= {"lag_ms": status.lag_ms, "missed_count": position.missed.count}
         row["state"] = "blocked" if cause else "running"
@@ -72,7 +78,8 @@ async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[di
         )
 
     definitions = node.materialized.list_definitions()
-    return await asyncio.gather(*(describe(name, one) for name, one in definitions.items() if may_read(name)))
+    rows = await asyncio.gather(*(describe(name, one) for name, one in definitions.items() if may_read(name)))
+    return rows, overlays
 
 
 def build_view_listing(rows: Sequence[dict[str, object]]) -> "pa.Table":

@@ -49,6 +49,7 @@ class DirectPlan:
     paths: Sequence[Path]
     topic: str
     is_latest: bool
+    is_current: bool = False
     topic_schema: Schema | None
     schema: pa.Schema
     parameters: AbstractSet[str]

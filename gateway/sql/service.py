@@ -10,12 +10,12 @@ can compute all of it, DuckDB is not involved. Otherwise DuckDB runs it, on the 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from copy import copy
 from dataclasses import dataclass, replace
 from datetime import UTC, tzinfo
-from functools import partial
+from functools import partial, reduce
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import msgspec
@@ -32,10 +32,12 @@ from store.inspection.topic_warnings import TopicWarning
 from store.limits.lru_cache import BytesCache
 from store.model.events import ALL_TIME, TimeRange
 from store.model.fields import AttributeType
-from store.model.queries import RECORD_COLUMNS
+from store.model.queries import RECORD_COLUMNS, Filter
 from store.model.schema import Schema
 from store.model.timestamps import format_nanoseconds
 from store.query.latest_records import select_latest
+from store.query.planner import intersect
+from store.query.time_attributes import iter_bounds
 
 from ..batched_result import BatchedResult
 from ..history.service import list_used_columns, merge_freshness
@@ -45,6 +47,7 @@ from .binder import bind_names
 from .bindings import Binding, HiddenName
 from .bound_plan import create_empty_table
 from .constant_times import StatementInputs, cover_ranges
+from .current_tables import CURRENT_SUFFIX, authorize_current
 from .direct_queries import build_direct_plan, stream_rows, try_collect_rows
 from .draft import Draft, Purpose
 from .engine import SqlEngine
@@ -61,6 +64,7 @@ from .local_times import reject_local_times, reject_shifted_dates
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_date_columns
+from .overlays import Overlay
 from .parameter_types import ParameterType, apply_hint, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser
 from .passes import run_passes
@@ -99,6 +103,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 T = TypeVar("T")
+ComputeCurrent = Callable[["SqlService", str, TimeRange, Requester | None], Awaitable[Overlay]]
 INLINE_CHARACTERS_MAX: Final = 1 << 15
 """The largest cached syntax tree that is analyzed on the event loop, which takes about two milliseconds."""
 
@@ -106,10 +111,17 @@ INLINE_CHARACTERS_MAX: Final = 1 << 15
 class SqlService:
     """Runs SQL statements. It owns the engine and limits how many statements run at once."""
 
-    def __init__(self, node: NodeApi, engine: SqlEngine, pool: HistoryWorkerPool | None = None) -> None:
+    def __init__(
+        self,
+        node: NodeApi,
+        engine: SqlEngine,
+        pool: HistoryWorkerPool | None = None,
+        compute_current: ComputeCurrent | None = None,
+    ) -> None:
         """Create the service. `pool` provides the worker processes for MATCH_RECOGNIZE."""
         self._node = node
         self._engine = engine
+        self._compute_current = compute_current
         self._pool = pool or HistoryWorkerPool(HistorySettings())
         self._parser = SqlParser()
         self._plans = PlanCache()
@@ -121,7 +133,7 @@ class SqlService:
         self._turns = Turns(engine.settings.statements_max)
         self.admission = node.streams.admission
 
-    async def query(
+    async def query(  # noqa: PLR0913 - a statement and its context
         self,
         text: str,
         parameters: Parameters,
@@ -130,17 +142,21 @@ class SqlService:
         is_announced: bool = False,
         step_zone: tzinfo | None = None,
         dialect: PostgresDialect | None = None,
+        overlays: Mapping[str, Overlay] | None = None,
     ) -> BatchedResult:
         """Plan and start a SQL statement, and return its result as a stream of Arrow batches.
 
         `requester` is None for the program that embeds the node, which may read every topic. `is_announced` means that
         the client has the schema from `plan`, so a value that would widen an undeclared field fails the statement.
-        `dialect` is the session of a PostgreSQL client. Only the query of a materialized view has a `step_zone`.
+        `dialect` is the session of a PostgreSQL client. Only the query of a materialized view has a `step_zone`,
+        and `overlays` for the views that it reads.
 
         Raises: InvalidQueryError, QueryTooLargeError, TimedOutError, ForbiddenError, SqlMissingError, and any error of
         a query on one of the statement's topics.
         """
-        start = partial(self._start_statement, text, parameters, requester, dialect, step_zone=step_zone)
+        start = partial(
+            self._start_statement, text, parameters, requester, dialect, step_zone=step_zone, overlays=overlays or {}
+        )
         ticket = get_ticket()
 
         async def begin() -> BatchedResult:
@@ -155,7 +171,7 @@ class SqlService:
             result = await ticket.start(begin)
         return replace(result, batches=GuardedBatches(result.batches, ticket))
 
-    async def _start_statement(
+    async def _start_statement(  # noqa: PLR0913
         self,
         text: str,
         parameters: Parameters,
@@ -163,6 +179,7 @@ class SqlService:
         dialect: PostgresDialect | None,
         *,
         step_zone: tzinfo | None,
+        overlays: Mapping[str, Overlay],
         is_exhaustive: bool = False,
     ) -> BatchedResult:
         """`is_exhaustive` checks the types of undeclared fields against all records of the time range."""
@@ -170,7 +187,8 @@ class SqlService:
             _make_inputs(parameters, dialect, step_zone or UTC),
             StatementExecutor(self._engine, self._turns),
         )
-        request = _Request(Purpose.STEP if step_zone else Purpose.RUN, inputs, requester, executor, is_exhaustive)
+        purpose = Purpose.STEP if step_zone else Purpose.RUN
+        request = _Request(purpose, inputs, requester, executor, is_exhaustive, overlays)
         try:
             analyzed = None
             plans = self._select_plans(text, dialect)
@@ -238,7 +256,13 @@ class SqlService:
     ) -> AnalyzedStatement:
         """Parse a statement and resolve its tables. The caller owns the tree. Raises: the errors of `plan`."""
         with closing(StatementExecutor(self._engine, self._turns)) as executor, reject_deep_statements():
-            return await self._parse_statement(text, requester, executor, StatementInputs(None, {}), dialect=dialect)
+            found = await self._parse_statement(text, requester, executor, StatementInputs(None, {}), dialect=dialect)
+        if found.statement.current:
+            raise InvalidQueryError(
+                "A materialized view cannot read __current, whose rows change. Build it on the other view itself, and"
+                " query its own __current."
+            )
+        return found
 
     async def choose_attributes(
         self, analyzed: AnalyzedStatement, requester: Requester | None
@@ -312,9 +336,9 @@ class SqlService:
     def _is_current(self, requester: Requester | None, dialect: PostgresDialect | None, plan: DirectPlan) -> bool:
         """Return whether a cached plan reads the topic that its table name means to this requester now."""
         names = TableResolver(self._node, requester, is_postgres=dialect is not None)
-        if plan.is_latest and any(map(names.resolve, plan.paths)):
+        if (is_derived := plan.is_latest or plan.is_current) and any(map(names.resolve, plan.paths)):
             return False
-        if {*map(names.resolve_latest if plan.is_latest else names.resolve, plan.paths)} - {plan.topic}:
+        if {*map(names.resolve_derived if is_derived else names.resolve, plan.paths)} - {plan.topic}:
             return False
         return (topic := self._node.topics.find(plan.topic)) is not None and plan.has_schema(topic.schema)
 
@@ -343,7 +367,7 @@ class SqlService:
         Return None if the plan does not fit the constants or the snapshot. Raises: NotPushableError if the store has
         tried the query and cannot compute it.
         """
-        _, inputs, requester, executor, _ = request
+        _, inputs, requester, executor, *_ = request
         if plan.parameters != inputs.parameters.keys():
             return None
         try:
@@ -354,14 +378,19 @@ class SqlService:
             return None
         if bound.has_local_days or (inputs.zone is not UTC and list_date_columns(self._node, plan.topic)):
             return None
-        check_access = partial(self._check_access, requester, [plan.topic])
+        topics = [plan.topic, *(authorize_current(self._node, plan.topic, requester) if plan.is_current else ())]
+        check_access = partial(self._check_access, requester, topics)
         check_access()
-        executor.ticket.watch_erasures([plan.topic])
+        executor.ticket.watch_erasures(topics)
+        overlay = request.overlays.get(plan.topic)
+        if plan.is_current:
+            overlay = await self._open_current(plan.topic, [(bound.query.span, bound.query.conditions)], requester)
         finality = Finality.IF_PASSED if plan.reads_attributes else Finality.NO_ATTRIBUTES
         spans = {plan.topic: ALL_TIME if plan.is_latest else bound.query.span}
         conditions = () if plan.is_latest else bound.query.conditions
         snapshot = (await take_snapshots(self._node, spans, finality, conditions=conditions))[plan.topic]
         executor.use_snapshots([snapshot])
+        snapshot = overlay.apply(snapshot) if overlay else snapshot
         if not plan.has_schema((scan := snapshot.scan_plan).schema):
             return None
         warnings = await snapshot.find_warnings(plan.attributes)
@@ -390,6 +419,36 @@ class SqlService:
         meta = _merge_metadata(self._node, [snapshot], 1 + plan.is_latest, warnings)
         return BatchedResult(schema=plan.schema, batches=batches, meta=meta, check_access=check_access)
 
+    async def _open_overlays(
+        self, analyzed: AnalyzedStatement, filters: TableFilters, request: _Request
+    ) -> tuple[Sequence[dict[str, object]], Mapping[str, Overlay], Mapping[str, Overlay]]:
+        """Return the listing of materialized views, their overlays, and those of `__current`. Snapshots must follow."""
+        statement, is_running = analyzed.statement, request.purpose is Purpose.RUN
+        rows, overlays, current = list[dict[str, object]](), request.overlays, dict[str, Overlay]()
+        if is_running and MATERIALIZED_VIEWS in statement.tables.values():
+            rows, overlays = await fetch_view_rows(self._node, request.requester)
+        for view in sorted({statement.tables[name] for name in statement.current}):
+            if analyzed.binding.references or (
+                is_running and (statement.explain_prefix or not is_description(statement))
+            ):
+                names = (name for name in statement.current if statement.tables[name] == view)
+                bounds = [one for name in names for one in filters.list_bounds(name)]
+                current[view] = await self._open_current(view, bounds, request.requester)
+        return rows, overlays, current
+
+    async def _open_current(
+        self, view: str, references: Sequence[tuple[TimeRange, Sequence[Filter]]], requester: Requester | None
+    ) -> Overlay:
+        """Compute the rows that the references' bounds on `_ts` and on the view's time column admit."""
+        schema, definition = self._node.topics.get(view).schema, self._node.materialized.list_definitions().get(view)
+        if self._compute_current is None or definition is None or schema is None:
+            raise NoTableError(view + CURRENT_SUFFIX)
+        spans: list[TimeRange] = []
+        for span, conditions in references or [(ALL_TIME, ())]:
+            bounds = {schema.key_of(one.name): one.values for one in iter_bounds(schema, conditions)}
+            spans.append(intersect(span, bounds.get(definition.query.time_column, span)))
+        return await self._compute_current(self, view, reduce(cover_ranges, spans), requester)
+
     async def _check_hidden(
         self,
         names: Sequence[tuple[str, HiddenName]],
@@ -407,15 +466,21 @@ class SqlService:
 
     async def _open(self, analyzed: AnalyzedStatement, request: _Request) -> _OpenStatement:
         """Authorize a statement, take the snapshots that its purpose needs, and resolve its undeclared fields."""
-        purpose, inputs, requester, executor, is_exhaustive = request
+        purpose, inputs, requester, executor, is_exhaustive, _ = request
         statement, binding, schemas = analyzed.statement, analyzed.binding, analyzed.schemas
         filters = analyzed.filters or TableFilters(statement.tree, binding, inputs)
         matches = self._plan_matches(analyzed.clauses, requester, inputs)
         topics, spans = _list_topics(statement, matches), _merge_spans(analyzed, filters, matches)
         is_running = purpose in Purpose.RUN | Purpose.STEP
         snapshots: Mapping[str, StreamSnapshot] = {}
+        topics += [
+            one
+            for name in statement.current
+            for one in authorize_current(self._node, statement.tables[name], requester)
+        ]
         if is_running:
             executor.watch_erasures(topics)
+        view_rows, overlays, current = await self._open_overlays(analyzed, filters, request)
         is_respelled = purpose is Purpose.DEFINE and any(one.attribute for one in binding.hidden)
         if is_running or is_respelled or binding.references:
             reads_attributes = matches or statement.columns is None or not statement.columns <= RECORD_COLUMNS
@@ -425,11 +490,12 @@ class SqlService:
             snapshots = snapshots or await take_snapshots(self._node, spans, finality)
             executor.use_snapshots([*snapshots.values()])
         executor.use_sandbox(sandbox := self._sandboxes.authorize(requester, topics))
+        overlaid = {view: one.apply(snapshots[view]) for view, one in current.items()}
         fields = None
         if binding.references:
             fields = FieldResolver(self._node, statement, binding, is_exhaustive=is_exhaustive)
             select = partial(select_tables, statement, snapshots, filters)
-            statement = await fields.resolve(snapshots, spans, select, executor)
+            statement = await fields.resolve({**snapshots, **overlaid}, spans, select, executor)
         if snapshots:
             # The catalog may be a preview, whose new attributes no snapshot has.
             known = {
@@ -468,8 +534,10 @@ class SqlService:
             await executor.run(lambda one: one.run(f"SET SESSION TimeZone = {quote_literal(str(inputs.zone))}"))
             for name, topic in statement.tables.items() if purpose is not Purpose.STEP else ():
                 reject_shifted_dates(draft, name, list_date_columns(self._node, topic))
-        draft.listings = await self._open_listings(analyzed, request)
-        return _OpenStatement(draft, filters, snapshots, topics)
+        draft.listings = await self._open_listings(analyzed, request, view_rows)
+        return _OpenStatement(
+            draft, filters, snapshots, topics, _assign_snapshots(statement, snapshots, overlays, overlaid)
+        )
 
     async def _take_filtered(
         self,
@@ -486,7 +554,9 @@ class SqlService:
             found.pop(topic).release()
         return found
 
-    async def _open_listings(self, analyzed: AnalyzedStatement, request: _Request) -> dict[str, Callable[[], pa.Table]]:
+    async def _open_listings(
+        self, analyzed: AnalyzedStatement, request: _Request, view_rows: Sequence[dict[str, object]]
+    ) -> dict[str, Callable[[], pa.Table]]:
         """Define the functions of PostgreSQL's catalog that a statement uses, and return builders of its listings."""
         names = {name: one for name, one in analyzed.statement.tables.items() if is_listing(one)}
         has_rows = bool(names) and request.purpose is Purpose.RUN
@@ -499,8 +569,7 @@ class SqlService:
         listings: dict[str, Callable[[], pa.Table]] = {}
         for name, one in names.items():
             if one == MATERIALIZED_VIEWS:
-                rows = await fetch_view_rows(self._node, request.requester) if has_rows else ()
-                listings[name] = partial(build_view_listing, rows)
+                listings[name] = partial(build_view_listing, view_rows)
             else:
                 listings[name] = partial(catalog.build_table, one) if catalog else partial(build_listing, one, topics)
         return listings
@@ -508,12 +577,12 @@ class SqlService:
     async def _run_in_duckdb(
         self, analyzed: AnalyzedStatement, parameters: Parameters, request: _Request, *, may_push_down: bool
     ) -> BatchedResult:
-        _, inputs, requester, executor, _ = request
-        draft, filters, by_topic, topics = await self._open(analyzed, request)
+        _, inputs, requester, executor, *_ = request
+        draft, filters, by_topic, topics, by_table = await self._open(analyzed, request)
         statement, fields, matches, warnings = draft.statement, draft.fields, draft.matches, draft.warnings
         now_ms = (inputs.now_us or 0) // 1_000
         latest, omissions = await open_latest_tables(self._node, statement, by_topic, filters, executor, now_ms)
-        stored = {name: by_topic[statement.tables[name]].scan_plan for name in draft.schemas} | latest
+        stored = {name: by_table[name].scan_plan for name in draft.schemas} | latest
         may_compute = not draft.orders_quoted_numbers  # Their check needs all rows, and the statement as it is.
         draft.scans = {
             name: fields.extend_scan(name, one, filters.get_span(name), may_compute=may_compute) if fields else one
@@ -530,7 +599,7 @@ class SqlService:
                 self._node.partition_reads, self._node.topics.get(statement.tables[name])
             )
         executor.tables = [*tables.values()]
-        warnings += [*omissions, *await _find_warnings(statement, matches, by_topic)]
+        warnings += [*omissions, *await _find_warnings(statement, matches, by_topic, by_table)]
 
         def start(connection: SqlConnection) -> _StartedQuery:
             run_passes(draft)
@@ -640,7 +709,7 @@ class SqlService:
 
         with self._hide_missing_topics(requester):
             statement = analyze_statement(
-                text, parse_and_keep, resolve, names.resolve_latest, inputs.parameters, dialect
+                text, parse_and_keep, resolve, names.resolve_derived, inputs.parameters, dialect
             )
             topics = {
                 name: self._node.topics.get(one)
@@ -670,7 +739,8 @@ class SqlService:
         except NoTableError as error:
             if requester is not None:
                 # A requester who may not read a topic must not learn whether it exists.
-                self._check_access(requester, [error.name.removesuffix(LATEST_SUFFIX), error.name])
+                topic = error.name.removesuffix(LATEST_SUFFIX).removesuffix(CURRENT_SUFFIX)
+                self._check_access(requester, [topic, error.name])
             raise
 
 
@@ -699,6 +769,7 @@ class _Request(NamedTuple):
     requester: Requester | None
     executor: StatementExecutor
     is_exhaustive: bool = False
+    overlays: Mapping[str, Overlay] = {}
 
 
 class _OpenStatement(NamedTuple):
@@ -706,6 +777,8 @@ class _OpenStatement(NamedTuple):
     filters: TableFilters
     snapshots: Mapping[str, StreamSnapshot]
     topics: Sequence[str]
+    by_table: Mapping[str, StreamSnapshot]
+    """The snapshots with their overlays."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -727,8 +800,25 @@ def _list_topics(statement: Statement, matches: Mapping[str, PlannedMatch]) -> l
     return [*tables, *(one.topic for one in matches.values())]
 
 
+def _assign_snapshots(
+    statement: Statement,
+    snapshots: Mapping[str, StreamSnapshot],
+    overlays: Mapping[str, Overlay],
+    current: Mapping[str, StreamSnapshot],
+) -> dict[str, StreamSnapshot]:
+    stored = {topic: overlays[topic].apply(one) if topic in overlays else one for topic, one in snapshots.items()}
+    return {
+        name: current.get(topic, stored[topic]) if name in statement.current else stored[topic]
+        for name, topic in statement.tables.items()
+        if topic in stored
+    }
+
+
 async def _find_warnings(
-    statement: Statement, matches: Mapping[str, PlannedMatch], snapshots: Mapping[str, StreamSnapshot]
+    statement: Statement,
+    matches: Mapping[str, PlannedMatch],
+    snapshots: Mapping[str, StreamSnapshot],
+    by_table: Mapping[str, StreamSnapshot],
 ) -> list[TopicWarning]:
     """Return the warnings about the attributes that a statement may use, from all of its topics."""
     tables = {topic for name, topic in statement.tables.items() if name not in matches}
@@ -742,7 +832,9 @@ async def _find_warnings(
         }
         if topic in tables and statement.columns is not None and (schema := snapshot.scan_plan.schema) is not None:
             used.update(one for one in schema.attributes if one.lower() in statement.columns)
-        found += await snapshot.find_warnings(None if topic in tables and statement.columns is None else used)
+        read = {id(one): one for name, one in by_table.items() if statement.tables[name] == topic}
+        for one in read.values() or [snapshot]:
+            found += await one.find_warnings(None if topic in tables and statement.columns is None else used)
     return found
 
 

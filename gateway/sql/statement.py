@@ -17,6 +17,7 @@ from store.errors import InvalidQueryError
 
 from .constant_times import StatementInputs, read_text
 from .cte_scopes import table_references
+from .current_tables import CURRENT_SUFFIX
 from .expressions import make_cast, make_string
 from .lexer import iter_tokens
 from .materialized_listing import MATERIALIZED_VIEWS
@@ -90,6 +91,8 @@ class Statement:
     latest: AbstractSet[str] = frozenset()
     """The names in `tables` that stand for only the last record of each key of their topic."""
     is_postgresql: bool = False
+    current: AbstractSet[str] = frozenset()
+    """The names in `tables` that stand for the current rows of a materialized view."""
 
 
 def is_description(statement: Statement) -> bool:
@@ -111,14 +114,14 @@ def analyze_statement(
     text: str,
     parse: Callable[[str], str],
     find: Callable[[Path], str | None],
-    find_latest: Callable[[Path], str | None] = lambda _: None,
+    find_derived: Callable[[Path], str | None] = lambda _: None,
     parameters: Mapping[str, object] | None = None,
     dialect: PostgresDialect | None = None,
 ) -> Statement:
     """Parse a statement, check that it is read-only, and resolve its tables.
 
     `parse` returns the syntax tree as JSON. `find` resolves a table name to a topic that the requester may read, and
-    `find_latest` does so for the remaining names of the form `topic.__latest`. `parameters` has the values that
+    `find_derived` does so for the names `topic.__latest` and `view.__current`. `parameters` has the values that
     are known. `dialect` adds PostgreSQL's system tables and syntax. Raises: InvalidQueryError.
     """
     if len(text) > STATEMENT_CHARACTERS_MAX:
@@ -130,7 +133,7 @@ def analyze_statement(
     tables: dict[str, str] = {}
     is_postgres, is_postgresql = dialect is not None, dialect is not None and dialect.is_postgresql
     is_changed = is_postgres and rewrite_statement(tree, query, is_postgresql=is_postgresql)
-    paths, is_latest = set[Path](), dict[str, bool]()
+    paths, is_latest, is_current = set[Path](), dict[str, bool](), dict[str, bool]()
     all_nodes: list[Json] = []
     is_changed |= is_postgres and rewrite_catalog_uses(tree, query)
     for node in walk(tree):  # The walk descends into what a rewrite leaves in the node.
@@ -149,7 +152,7 @@ def analyze_statement(
         name, last = ".".join(path), path[-1]
         system = find_system_table(path, find) if is_postgres else None
         whole = system or (name.lower() if name.lower() in LISTINGS else find(path))
-        if (topic := whole or find_latest(path)) is None:
+        if (topic := whole or find_derived(path)) is None:
             raise NoTableError(name)
         topics = {one.lower(): other for one, other in tables.items()}
         # DuckDB's names are case-insensitive, but Kafka's are not. Also, a CTE may already have the name that a
@@ -161,7 +164,8 @@ def analyze_statement(
             is_changed = True
         if len(path) > 1:
             paths.add(tuple(map(str.lower, path)))
-        tables[name], is_latest[name] = topic, whole is None
+        is_current[name] = whole is None and ".".join(path).lower().endswith(CURRENT_SUFFIX)
+        tables[name], is_latest[name] = topic, whole is None and not is_current[name]
     for node in all_nodes if paths else ():
         _shorten_column(node, paths)
     return Statement(
@@ -172,6 +176,7 @@ def analyze_statement(
         _find_used_columns(all_nodes),
         frozenset(name for name in tables if is_latest[name]),
         is_postgresql,
+        frozenset(name for name in tables if is_current[name]),
     )
 
 

@@ -8,6 +8,7 @@ from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.node import NodeApi
 from sharding.errors import UnknownTopicError
 
+from .current_tables import CURRENT_SUFFIX
 from .information_schema import CATALOG, LATEST_SUFFIX, SCHEMA, list_readable_topics
 from .postgres import dialect
 
@@ -35,20 +36,17 @@ class TableResolver:
     def list_names(self, path: Sequence[str]) -> list[str]:
         return _list_names(path, self._prefixes)
 
-    def resolve_latest(self, path: Sequence[str]) -> str | None:
-        """Return the readable topic `t` for a table name `t.__latest`, or None.
+    def resolve_derived(self, path: Sequence[str]) -> str | None:
+        """Return the readable topic `t` for a table name `t.__latest` or `t.__current`, or None.
 
         A real topic of that name hides the table even if the requester may not read it, so that a name means the same
         to all users.
         """
-        names = [
-            name[: -len(LATEST_SUFFIX)]
-            for name in _list_names(path, self._prefixes)
-            if name.lower().endswith(LATEST_SUFFIX)
-        ]
+        suffix = CURRENT_SUFFIX if ".".join(path).lower().endswith(CURRENT_SUFFIX) else LATEST_SUFFIX
+        names = [name[: -len(suffix)] for name in _list_names(path, self._prefixes) if name.lower().endswith(suffix)]
         if (topic := self._find_any(names)) is None or self._node.topics.get(topic).is_view:
             return None
-        return topic if self._node.topics.find(topic + LATEST_SUFFIX) is None else None
+        return topic if self._node.topics.find(topic + suffix) is None else None
 
     def _find_any(self, names: Sequence[str]) -> str | None:
         for find in (self._find_exact, self._find_ignoring_case):

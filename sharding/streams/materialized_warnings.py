@@ -11,18 +11,22 @@ from ..api.materialized import Tally, ViewPosition
 
 def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:
     """Return the warnings for a query of this time range."""
+    inclusion = (
+        f'Except for patterns, "{name}.__current" includes them in the windows that the source still has whole.'
+        " Dropping and creating the views stores them, but loses the rows whose events have expired."
+    )
     faults: list[tuple[Problem, Tally, str, str]] = [
         (
             "missed",
             position.missed,
             f"lacks {position.missed.count:,} of its source's events, which arrived after their rows were final",
-            "Replace it with a higher delay.ms to wait for such events, or drop and create it to include these.",
+            f"Replace it with a higher delay.ms to wait for such events. {inclusion}",
         ),
         (
             "missed",
             position.inherited,
             "has rows from another that had missed late events",
-            "To include them, drop and create both.",
+            inclusion,
         ),
         (
             "skipped",

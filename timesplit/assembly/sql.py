@@ -9,9 +9,12 @@ import anyio.to_thread
 from gateway.history.worker_pool import HistorySettings, HistoryWorkerPool
 from gateway.materialized.service import MaterializedViews
 from gateway.sql.engine import SqlEngine, SqlSettings
+from gateway.sql.overlays import Overlay
 from gateway.sql.service import SqlService
 from gateway.sql.spill import SpillArea
+from sharding.access.interfaces import Requester
 from sharding.node import Node
+from store.model.events import TimeRange
 from store.records.erasure_ledger import LEDGER_MIN_FORMAT
 
 from ..config.settings import SQL_BYTES_MIN, Settings
@@ -65,7 +68,13 @@ def _make_sql_service(settings: Settings, node: Node, processes: HistoryWorkerPo
     spill = SpillArea(data / SPILL_NAME, partial(_measure_room, node), partial(_read_erasure_mark, node))
     engine = SqlEngine(data / "topics", sql_settings, spill)
     node.erasures.eraser.spilled_rows.on_search.subscribe(partial(_list_ledger_numbers, node, engine))
-    return SqlService(node, engine, processes)
+    return SqlService(node, engine, processes, partial(_compute_current, node))
+
+
+async def _compute_current(node: Node, sql: SqlService, name: str, span: TimeRange, user: Requester | None) -> Overlay:
+    from gateway.materialized.current_rows import compute_current  # imports Arrow
+
+    return await compute_current(node, sql, name, span, user)
 
 
 def _measure_room(node: Node) -> int:

@@ -67,6 +67,7 @@ def add_fields(statement: Statement, names: Binding, lookup: FieldLookup) -> Rew
     for star in names.stars:
         rewriter.exclude_added(star)
     tables, columns, latest = dict(statement.tables), dict[str, Mapping[str, str]](), {*statement.latest}
+    current = {*statement.current}
     for relation, added in rewriter.added.items():
         if relation.table:
             name = rewriter.make_name(f"{relation.table} (with fields)")
@@ -74,10 +75,13 @@ def add_fields(statement: Statement, names: Binding, lookup: FieldLookup) -> Rew
             relation.node.update(table_name=name, qualified_name={"path": [name]})
             tables[name], columns[name] = statement.tables[relation.table], added
             latest |= {name} if relation.table in latest else set()
+            current |= {name} if relation.table in current else set()
     remaining = {get_text(node, "table_name") for node in walk(statement.tree)}
     used = statement.columns and statement.columns | {one.lower() for added in columns.values() for one in added}
     tables = {name: topic for name, topic in tables.items() if name in remaining}
-    rewritten = replace(statement, text=None, tables=tables, columns=used, latest=latest & remaining)
+    rewritten = replace(
+        statement, text=None, tables=tables, columns=used, latest=latest & remaining, current=current & remaining
+    )
     return RewrittenStatement(rewritten, columns)
 
 

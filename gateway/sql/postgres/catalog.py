@@ -20,6 +20,7 @@ from sharding.api.topics import Topic
 from sharding.topics.configs import is_compacted
 from store.model.time_zones import load_zone
 
+from ..current_tables import list_current_tables
 from ..expressions import get_string
 from ..information_schema import LATEST_SUFFIX
 from ..materialized_listing import list_view_queries
@@ -67,7 +68,8 @@ def open_catalog(node: NodeApi, dialect: PostgresDialect, topics: Mapping[str, T
         if is_compacted(one.configs) and not one.is_internal and node.topics.find(name + LATEST_SUFFIX) is None
     }
     views = list_view_queries(node, topics)
-    return Catalog(dialect, {**topics, **latest}, views, adds_views=bool(views) and _adds_views(tree))
+    tables = {**topics, **latest, **list_current_tables(node, topics)}
+    return Catalog(dialect, tables, views, adds_views=bool(views) and _adds_views(tree))
 
 
 def _adds_views(tree: Json) -> bool:
@@ -147,7 +149,7 @@ class Catalog:
         )
 
     def _get_kind(self, name: str) -> str:
-        """Return `relkind`. A table `topic.__latest` is a view."""
+        """Return `relkind`. The tables `__latest` and `__current` are views."""
         return "m" if name in self.view_queries else "r" if name == self._topics[name].name else "v"
 
     def _iter_columns(self, names: Iterable[str]) -> Iterator[tuple[str, int, str, PgType]]:

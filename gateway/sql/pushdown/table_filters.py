@@ -72,6 +72,10 @@ class TableFilters:
             cover_ranges, [self._spans.get(one, ALL_TIME) for one in self._find_references(table)] or [ALL_TIME]
         )
 
+    def list_bounds(self, table: str) -> list[tuple[TimeRange, Sequence[Filter]]]:
+        """Return the time range and the conditions of each reference to a table."""
+        return [(self._spans.get(one, ALL_TIME), self._conditions.get(one, ())) for one in self._find_references(table)]
+
     def get_conjuncts(self, table: str) -> Sequence[Filter]:
         """Return the conditions of a table that has only one reference."""
         return self._conditions.get(found[0], ()) if len(found := self._find_references(table)) == 1 else ()

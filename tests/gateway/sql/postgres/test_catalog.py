@@ -12,7 +12,7 @@ from tests.sharding.access.samples import acl
 from tests.support.postgres_listener import postgres_listener
 from tests.support.view_node import ViewNode
 
-RELATIONS = [("t", "r"), ("v", "m"), ("web.Users", "r"), ("web.Users.__latest", "v")]
+RELATIONS = [("t", "r"), ("v", "m"), ("v.__current", "v"), ("web.Users", "r"), ("web.Users.__latest", "v")]
 METABASE = {
     """SELECT c.relname, c.relkind, nullif(s.n_live_tup, 0), d.description FROM pg_catalog.pg_class c
     JOIN pg_namespace n ON n.oid = c.relnamespace
