@@ -349,7 +349,9 @@ class Step:
             return known
         filled = choose_range(self._query, first_event_ms, due.end_ms, budget.width_ms)
         span = TimeRange(first_ms=due.first_ms, end_ms=filled.end_ms)
-        timeout_s = DIVISIBLE_S_MAX + 2 * budget.overhead_s if self._is_divisible(filled) else None
+        # A shorter range would not shorten the first scan of a lookup table, and a cancelled scan caches nothing.
+        is_limited = self._is_divisible(filled) and not self._definition.lookups
+        timeout_s = DIVISIBLE_S_MAX + 2 * budget.overhead_s if is_limited else None
         is_light, self._context.light_width_ms = span.end_ms - span.first_ms <= self._context.light_width_ms, 0
         is_divisible = self._is_divisible(filled) or (
             not self._is_aggregated and await self._context.node.topic_admin.supports_view_zones()

@@ -133,6 +133,17 @@ async def test_rows_keep_their_values_and_an_unchanged_table_is_not_read_again(t
         assert await one.list_problems() == []
 
 
+async def test_a_slow_first_scan_of_a_table_is_not_cancelled(tmp_path, monkeypatch):
+    monkeypatch.setattr("gateway.materialized.step.DIVISIBLE_S_MAX", 0)
+    async with view_node(tmp_path) as one:
+        await create_table(one)
+        await one.define(NAMES)
+        await one.write((0, 1))
+        await one.close_before(1_000)
+        await one.open_step().run()
+        assert await one.rows("name") == [(0, "old")]
+
+
 async def test_retention_blocks_only_if_it_removes_a_key_and_the_remedies_work(tmp_path):
     async def update_and_expire(names, second):
         await put(one, names, second)
