@@ -81,3 +81,16 @@ async def test_a_cascade_groups_by_the_window_column_of_its_source(tmp_path, mon
         monkeypatch.setattr(one.node.topic_admin, "supports_view_zones", AsyncMock(return_value=False))
         with pytest.raises(InvalidQueryError, match="data format 9"):
             await one.define(days, "other")
+
+
+async def test_a_window_from_before_its_zone_moved_is_never_written_in_part(tmp_path):
+    query = "SELECT date_trunc('hour', _ts AT TIME ZONE '{0}') AT TIME ZONE '{0}' AS w, sum(n) AS n FROM t GROUP BY w"
+    async with view_node(tmp_path) as one:
+        await one.write((-3_650 * 86_400_000 + 2_700_000, 1), (0, 2))
+        await one.close_before(3_600_000)
+        await one.define(query := query.format("America/Caracas"))
+        with pytest.raises(InvalidQueryError, match=r"2013-.*WHERE"):
+            await one.catch_up()
+        await one.define(query.replace("GROUP", "WHERE year(_ts) > 2016 GROUP"))
+        await one.catch_up()
+        assert await one.rows() == [(0, 2)]
