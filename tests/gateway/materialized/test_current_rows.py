@@ -7,6 +7,9 @@ from functools import partial
 
 import pytest
 
+from gateway.flight.client_profile import ClientProfile
+from gateway.flight.commands import FlightSql
+from gateway.flight.protocol.flight_sql_pb2 import CommandGetTables
 from gateway.materialized import current_rows
 from gateway.materialized import service as view_service
 from gateway.sql import service
@@ -271,3 +274,27 @@ async def test_local_days_and_added_columns_are_computed(tmp_path):
         await one.define(days.format("count(*) AS c, sum(n) / 2 AS n"))
         await one.write((-25 * hour_ms, 3))
         assert await one.query(f"SELECT n, c FROM {CURRENT} ORDER BY day") == [(1, None), (2.5, 2), (2, 1)]
+
+
+async def test_an_erased_key_is_in_neither_part(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one, "SELECT _ts, _key, n FROM t")
+        await one.write((200, 16), (300, {"s": "b", "n": 32}))
+        assert len(await read(one)) == 6
+        await one.node.erasures.erase("t", b"a")
+        assert await read(one) == [(300, 32)]
+
+
+async def test_flight_sql_lists_it_except_for_a_pattern(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS)
+        await one.define(
+            "SELECT * FROM t MATCH_RECOGNIZE (ORDER BY _ts MEASURES LAST(_ts) AS _ts, b.n AS n AFTER MATCH SKIP TO NEXT"
+            " ROW PATTERN (a b) WITHIN INTERVAL 1 minute DEFINE b AS b.n < a.n)",
+            "p",
+        )
+        command = CommandGetTables(table_name_filter_pattern="%current", include_schema=True)
+        found = await FlightSql(one.node, one.sql, "").execute(command, ANN, ClientProfile())
+        assert [batch["table_name"].to_pylist() async for batch in found.batches] == [["v.__current"]]
+        with pytest.raises(InvalidQueryError, match="MATCH_RECOGNIZE"):
+            await read(one, "p")
