@@ -58,10 +58,15 @@ def _find_fraction(
     decoder: RecordDecoder, snapshot: StreamSnapshot, span: TimeRange | None, fields: Mapping[str, Field]
 ) -> str | None:
     """Return a field that has a fraction in a time range, or without one in the newest record of some key."""
+    prefix, entry = None if span else snapshot.prefix, ("whole numbers", *fields.values())
+    if prefix and prefix.cache.get(entry) == [*prefix.end_offsets]:
+        return None
     scan = snapshot.scan_plan if span else select_latest(snapshot.scan_plan, (), snapshot.prefix).plan
     for batch in EventsStream(scan, EventsQuery(span=span or ALL_TIME, columns=[*EVENT_KEY_COLUMNS, "_key", *PAYLOAD])):
         for key, column in decoder.decode(batch, fields).columns.items():
             values = column.values if column.is_null is None else column.values[~column.is_null]
             if (values.astype(float) % 1).any():
                 return key
+    if prefix:
+        prefix.cache.replace(entry, [*prefix.end_offsets], 40 * len(prefix.end_offsets))
     return None

@@ -224,7 +224,7 @@ async def test_zeros_alone_are_not_proposed_as_long(tmp_path):
         assert [found.declaration for found in proposal.attributes] == ["double", "long", "long"]
 
 
-async def test_a_lookup_table_is_declared_and_only_its_current_fractions_count(tmp_path):
+async def test_a_lookup_table_is_declared_and_only_its_current_fractions_count(tmp_path, monkeypatch):
     async with view_node(tmp_path) as one:
         await produce(one, {"id": 1, "a": 3})
         await produce(one, {"s": "k", "id": 1, "rate": 2}, topic="z", configs={"cleanup.policy": "compact"})
@@ -233,8 +233,12 @@ async def test_a_lookup_table_is_declared_and_only_its_current_fractions_count(t
         await one.write((1, {"s": "k", "id": 1, "rate": 2.5}), topic="z")
         with pytest.raises(BlockedError, match="alter z --attribute rate=double"):
             await compute(one)
-        await one.write((2, {"s": "k", "id": 1, "rate": 4}), topic="z")
+        await one.write((2, {"s": "k", "id": 1, "rate": 4}), (2, {"s": "other", "rate": "text"}), topic="z")
         assert await compute(one) == [(12,)]
+        monkeypatch.delattr("gateway.materialized.fractions.select_latest")  # An unchanged table is not searched again.
+        await one.write((5, {"id": 1, "a": 1}), topic="p")
+        await one.catch_up()
+        assert await one.rows("r") == [(0, 12), (5, 4)]
 
 
 async def test_a_node_without_a_replica_declares_line_protocol(tmp_path):
