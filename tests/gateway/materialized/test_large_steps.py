@@ -50,6 +50,9 @@ async def test_a_millisecond_has_each_row_once_although_events_arrive_between_it
                 assert position.complete_before_ms == START_MS + 1
                 part_count, context.budget.straggler_count = part_count + 1, 30
                 await one.write(*((ms, {"s": str(n), "n": n}) for ms in (0, 1) for n in (79, 100 + part_count)))
+                if query == ROWS and part_count == 3:
+                    current = await one.query('SELECT _ts, _key, n FROM "v.__current"')
+                    assert sorted(current) == sorted(await one.query(query))
         assert (part_count > 1) == is_upgraded
         assert sorted(await one.query("SELECT _ts, n FROM v")) == sorted(
             await one.query(f"SELECT _ts, n FROM ({query})")

@@ -32,6 +32,7 @@ async def test_a_cascade_gains_columns_and_follows_a_wider_type(tmp_path):
         with pytest.raises(InvalidQueryError, match="'m' would hide"):
             await one.define(totals.replace("SELECT", "SELECT max(top) AS m,"), "w")
         await one.define(totals.replace("SELECT", "SELECT max(top) AS top,"), "w")
+        assert await one.query('SELECT n, top FROM "w.__current" ORDER BY began') == [(1 << 60, None), (2, None)]
         await advance(one, 2_000, {"n": 2.5, "x": 7}, "vwx")
         for name in "vw":
             assert await one.rows("n, top", name) == [(0, 1 << 60, None), (1_000, 2, None), (2_000, 2.5, 7)]

@@ -41,7 +41,7 @@ async def check_counts(one, name, zone, hours=0, form="%F"):
     def name_window(time):
         return (time.astimezone(ZoneInfo(zone)) - timedelta(hours=hours)).strftime(form)
 
-    found = await one.query(f"SELECT w, n FROM {name} WHERE w = _ts ORDER BY _offset")
+    found = await one.query(f"SELECT w, n FROM {name} WHERE w = _ts ORDER BY w")
     assert [(name_window(time), n) for time, n in found] == [*Counter(map(name_window, TIMES)).items()], name
 
 
@@ -57,6 +57,7 @@ async def test_each_local_window_is_written_once_across_clock_changes(tmp_path):
             for at in range(len(WINDOWS)):
                 (context := one.make_context(f"v{at}")).budget.width_ms = 1 << 40
                 await one.catch_up(f"v{at}", context)
+            await check_counts(one, '"v1.__current"', BERLIN)
         for at, (_, _, *calendar) in enumerate(WINDOWS):
             await check_counts(one, f"v{at}", *calendar)
 
