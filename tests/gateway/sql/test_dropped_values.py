@@ -162,8 +162,9 @@ async def test_a_lost_envelope_and_a_changed_parent_are_reported_in_avro(tmp_pat
         values = [avro(ORDERS[9], {"a": [{"n": 1}]}, 9), *[avro(ORDERS[8], {"a": {"n": 1}}, 8)] * 3]
         for name, schema in (("plain", None), ("declared", Schema.of({"a.n": "long from a.n"}))):
             await topics.produce(name, values, schema=schema)
-            [warning] = await topics.warnings(f"SELECT sum(a.n) FROM {name}")
-            assert (warning.affects_result, "schema 9" in warning.message) == (True, True)
+            records, writers = await topics.warnings(f"SELECT sum(a.n) FROM {name}")
+            assert (records.affects_result, records.count, records.total) == (True, 1, 4)
+            assert (writers.affects_result, "schema 9" in writers.message) == (True, True)
 
 
 async def test_a_lost_envelope_is_reported_in_protobuf(tmp_path):
