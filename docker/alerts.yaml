@@ -227,6 +227,26 @@ groups:
           summary: "The cep app with the group {{ $labels.group }} makes no progress"
           description: Read the reason in the console or in the worker's log. Restart a worker that hangs.
           manual: docs/cep/deployment.md#slow-and-stalled-apps
+      - alert: TimesplitLateEvents
+        # The counter moves with the leader, and climbs back to its value after a restart, so increase() does not fit.
+        expr: >-
+          max by (job, topic) (timesplit_late_events_total)
+          - max by (job, topic) (max_over_time(timesplit_late_events_total[1h] offset 15m))
+          > (0.01 * sum by (job, topic) (increase(timesplit_topic_written_records_total[15m]))
+          or 0 * max by (job, topic) (timesplit_late_events_total))
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1 % of the events of {{ $labels.topic }} were late in the last 15 minutes"
+          description: Final results lack these events. Run `timesplit watermark TOPIC` for the cause and a setting.
+          manual: docs/guides/event-time.md#choosing-the-lateness
+      - alert: TimesplitWatermarkBehind
+        expr: max by (job, topic) (timesplit_watermark_lag_seconds) > 300
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The watermark of {{ $labels.topic }} is {{ $value | humanizeDuration }} behind its newest event"
+          description: Final results are that old. Run `timesplit watermark TOPIC` to see what it waits for.
+          manual: docs/cep/windows.md#why-a-window-does-not-close
       - alert: TimesplitMaterializedViewBlocked
         expr: max by (job, topic) (timesplit_materialized_view_blocked) > 0
         for: 5m

@@ -61,6 +61,7 @@ from .remote.storage import RemoteSettings, RemoteStorage
 from .runtime.loop_load import LoopLoad
 from .services.cluster_info import ClusterService
 from .services.coordinators import CoordinatorService
+from .services.lateness import LatenessService
 from .services.materialized_views import MaterializedViewStore
 from .services.node_configs import NodeConfigService
 from .services.partition_reads import PartitionReads
@@ -199,7 +200,8 @@ class Node:
         self.rack_reads = RackReadService(cluster, self.partitions, follower.event_history)
         self.leaders = LeaderLookup(cluster, self.topics, self.partitions.remote_epochs, now_ms)
         self.configs = NodeConfigService(configs, self.catalog, self.access)
-        self.streams = streams = StreamService(self.topics, time, self.part_service)
+        lateness = LatenessService(self.shard_access, time.delays, self.maintenance.memory.estimate_held_count_max)
+        self.streams = streams = StreamService(self.topics, time, self.part_service, lateness)
         self.topic_admin = TopicAdmin(
             settings,
             follower,
@@ -229,7 +231,7 @@ class Node:
             logger=cluster.logger,
         )
         self.buffers = BufferService(
-            self, bytes_max=settings.shard.inflight_bytes, folder=settings.folder, logger=cluster.logger
+            self, time.delays, bytes_max=settings.shard.inflight_bytes, folder=settings.folder, logger=cluster.logger
         )
         erasure_context = ErasureContext(
             cluster=cluster,

@@ -47,7 +47,6 @@ from .problems import (
     HttpError,
     on_error,
     on_route_error,
-    problem_response,
 )
 from .registry_operations import RegistryRoute
 from .registry_routes import EncodedPathRoute
@@ -66,6 +65,7 @@ from .routes.decode_failures import decode_failures_handler
 from .routes.erasures import ErasureEndpoints
 from .routes.groups import GroupEndpoints
 from .routes.kafka_tunnel import ServeKafka, kafka_tunnel_handler
+from .routes.lateness import lateness_handler
 from .routes.leases import lease_handler
 from .routes.partitions import PartitionEndpoints
 from .routes.previews import preview_handler
@@ -88,7 +88,6 @@ from .routing import LookupRouter, MultilineMount
 from .settings import HttpSettings
 
 STATIC = Path(__file__).parent / "static"
-NOT_IMPLEMENTED_PATHS = ("topics/{topic}/lateness",)
 
 
 def build_app(  # noqa: PLR0913 - all but one are keyword-only
@@ -195,9 +194,6 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
 
         return msgspec.json.encode(build_document(app.state.declared))
 
-    async def not_implemented(request: Request) -> Response:
-        return problem_response(501, "NOT_IMPLEMENTED", f"{request.url.path} is not implemented yet.")
-
     found = find_routes(
         ConsoleLogin(login, node.access, admission),
         TopicEndpoints(node, admission, settings, http_metrics, now_ms),
@@ -206,6 +202,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         limits_handler(node, now_ms),
         lease_handler(node, admission),
         StreamEndpoints(node, admission, settings, http_metrics, now_ms, is_stopping),
+        lateness_handler(node),
         PartitionEndpoints(node),
         decode_failures_handler(node),
         proposal_handler(node, admission),
@@ -239,7 +236,6 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     root = find_routes(console_files, openapi, ready, live, metrics)
     influxdb, iceberg = find_routes(influx), find_routes(IcebergCatalog(node, login, admission))
     api = bind_forwarded(prefixed)
-    api += [Route(f"/{one}", not_implemented, methods=["GET", "POST"]) for one in NOT_IMPLEMENTED_PATHS]
     app = Starlette(
         routes=[
             LookupRouter(API, api),

@@ -66,6 +66,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "sealed": "If true, list only the sealed splits that this node knows, which needs no other node.",
     "sheet": "The sheet to read from a workbook.",
     "strict": "If true, a warning that affects the result is an error. The default is the setting strict_queries.",
+    "target": "The share of the events that should be on time. The default is 0.99.",
     "text": "Columns to read as text.",
     "time": "The field, column or path that contains the event time.",
     "time_format": "The format of the time field: auto, rfc3339, s, ms, us or ns.",

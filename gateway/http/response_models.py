@@ -248,6 +248,7 @@ class WatermarkAnswer(msgspec.Struct):
     recovery: RecoveryAnswer | None
     source: str | None
     is_leased: bool
+    reason: str
 
 
 class UnreadRecord(msgspec.Struct):

@@ -12,6 +12,7 @@ from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.errors import ShardingError
+from sharding.services.watermark_reasons import explain_watermark
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.identifiers import unquote_name
 
@@ -70,6 +71,8 @@ async def fetch_view_rows(
             overlays[name] = Overlay(view, status.end_offset, ((position.complete_before_ms, TIMESTAMP_MS_MAX),))
             row |= {column: ms for column, ms in times.items() if ms > TIMESTAMP_MS_MIN}
             row |= {"lag_ms": status.lag_ms, "missed_count": position.missed.count}
+            if not cause and row["source"]:
+                row["waiting_for"] = await _explain_wait(node, definition, status.lag_ms)
         row["state"] = "blocked" if cause else "running"
         return (
             row | {"error": cause or None, "definition": definition.text}
@@ -80,6 +83,13 @@ async def fetch_view_rows(
     definitions = node.materialized.list_definitions()
     rows = await asyncio.gather(*(describe(name, one) for name, one in definitions.items() if may_read(name)))
     return rows, overlays
+
+
+async def _explain_wait(node: NodeApi, definition: ViewDefinition, lag_ms: int | None) -> str:
+    if lag_ms:
+        return "The materialized view is computing the time that its source's watermark has passed."
+    delay = f" Rows wait for another delay.ms={definition.delay_ms} of event time." if definition.delay_ms else ""
+    return await explain_watermark(node, definition.source) + delay
 
 
 def build_view_listing(rows: Sequence[dict[str, object]]) -> "pa.Table":
@@ -99,5 +109,6 @@ def build_view_listing(rows: Sequence[dict[str, object]]) -> "pa.Table":
         "owner": text,
         "delay_ms": number,
         "definition": text,
+        "waiting_for": text,
     }
     return pa.Table.from_pylist([*rows], pa.schema(columns))

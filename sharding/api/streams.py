@@ -10,6 +10,7 @@ import msgspec
 
 from .admission import QueryAdmission
 from .consistency import FULLY_FRESH, LINEARIZABLE, Consistency, Finality, Freshness
+from .lateness import LatenessReport
 from .topics import Topic
 
 if TYPE_CHECKING:
@@ -385,6 +386,10 @@ class StreamsApi(Protocol):
 
         Raises PolicyViolationError before data format 8, and NotLeaderError.
         """
+        ...
+
+    async def describe_lateness(self, topic: Topic, target: float) -> LatenessReport:
+        """Report the delays of recent late events, and how the share `target` of all events would be on time."""
         ...
 
     def find_fenced_ms(self, topic: Topic) -> int | None:

@@ -35,6 +35,7 @@ from ..api.topics import Topic
 from ..cluster.insert_forwarding import VALIDATION_THREADS
 from ..errors import (
     InvalidRecordError,
+    InvalidTimestampError,
     InvalidTopicError,
     OverloadedError,
     TimedOutError,
@@ -43,6 +44,7 @@ from ..errors import (
 from ..runtime.leader_calls import serve_leader
 from ..shards.admission import check_records, check_times
 from ..shards.commands.command import Command
+from ..shards.delay_recorder import DelayRecorders
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..topics.batch_validation import validate_produced_batch
@@ -101,9 +103,12 @@ class _TopicBuffers:
 class BufferService:
     """Implements `api.buffers.BuffersApi`. All buffers together use at most `bytes_max` plus one batch."""
 
-    def __init__(self, node: BufferingNode, *, bytes_max: int, folder: str, logger: logging.Logger) -> None:
+    def __init__(
+        self, node: BufferingNode, delays: DelayRecorders, *, bytes_max: int, folder: str, logger: logging.Logger
+    ) -> None:
         """Create the service. `folder` is the node's data directory."""
         self._node = node
+        self._delays = delays
         self._bytes_max = bytes_max
         self._logger = logger
         self._topics: dict[bytes, _TopicBuffers] = {}
@@ -279,8 +284,16 @@ class BufferService:
         """Check a batch's timestamps and add it to its buffer. Raises InvalidTimestampError."""
         split, rule, now_ms = chain.newest, state.rule, self._node.now_ms()
         batch, header, times = checked.content, checked.header, checked.times
-        if not rule.policy.is_log_append_time:
-            check_times(rule.policy, header, times, now_ms=now_ms, fence_ms=split.admitted_fence_ms)
+        delays = self._delays.open(split.topic_id, state.topic.configs)
+        try:
+            if not rule.policy.is_log_append_time:
+                check_times(rule.policy, header, times, now_ms=now_ms, fence_ms=split.admitted_fence_ms)
+        except InvalidTimestampError:
+            if delays is not None:
+                delays.add_rejected(checked, split, now_ms, None)
+            raise
+        if delays is not None:
+            delays.add(batch, header, times.least_ms, split, now_ms, None)
         if (queue := state.queues.get(split.partition)) is None:
             queue = FlushQueue(state.topic.topic_id, split.partition, producer_id, self._queue_context)
             state.queues[split.partition] = queue

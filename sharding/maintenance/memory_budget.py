@@ -110,6 +110,11 @@ class MemoryBudget:
 
     # Measuring.
 
+    def estimate_held_count_max(self, topic_id: bytes) -> int:
+        """Return how many of a stream's events may wait for its watermark, or 0 if no limit is known."""
+        size = self._meter.streams.get(topic_id)
+        return int(memory_rules.HELD_SHARE_MAX * self.bytes_max / size.event_bytes) if size and size.event_bytes else 0
+
     def measure_components(self) -> dict[str, int]:
         """Return the approximate bytes used by each of the node's main memory consumers."""
         self._meter.update(asyncio.get_running_loop().time(), is_packing=self.relief.is_packing_urgent)

@@ -200,7 +200,8 @@ class PartitionService:
         # The caller's `Topic` may have outdated settings.
         current = self._topics.get_by_id(topic.topic_id)
         policy, retimer = TopicPolicy.from_configs(current.configs), self._retimers.get(current)
-        partition = Partition(current, index, shard, chain, policy, self._rejections, self._txn_opener, retimer)
+        delays = self._time.delays.open(current.topic_id.bytes, current.configs)
+        partition = Partition(current, index, shard, chain, policy, self._rejections, self._txn_opener, retimer, delays)
         cached = self._partitions.get(current.name)
         if cached is None or cached[0] is not current:
             cached = self._partitions[current.name] = current, dict[int, Partition]()

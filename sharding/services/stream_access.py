@@ -15,12 +15,16 @@ from ..errors import (
 from ..parts.service import PartService
 from ..streams.time_services import TimeServices
 from ..topics.configs import is_restoring, may_have_late_events, select_event_time_configs
+from .lateness import LatenessService
 
 
 class StreamService:
     """Implements `StreamsApi`. `parts` is None on a standalone node."""
 
-    def __init__(self, topics: TopicCache, time: TimeServices, parts: PartService | None) -> None:
+    def __init__(
+        self, topics: TopicCache, time: TimeServices, parts: PartService | None, lateness: LatenessService
+    ) -> None:
+        self.describe_lateness = lateness.describe
         self._parts = parts
         self._topics = topics
         self._time = time

@@ -98,9 +98,7 @@ def check_records(
     check_header(policy, batch, header)
     inflated_bytes_max = policy.inflated_bytes_max
     if is_brief:
-        is_small = len(batch) <= BRIEF_COMPRESSED_BYTES_MAX or header.codec is Compression.NONE
-        records_max = BRIEF_RECORDS_MAX_PURE if kernel.compiled is None else BRIEF_RECORDS_MAX
-        if not is_small or header.record_count > records_max:
+        if not is_brief_batch(batch, header):
             return None
         inflated_bytes_max = BRIEF_INFLATED_BYTES_MAX
     try:
@@ -112,6 +110,12 @@ def check_records(
     if rows:
         raise InvalidRecordError(KEYLESS_MESSAGE, rows)
     return times
+
+
+def is_brief_batch(batch: memoryview, header: BatchHeader) -> bool:
+    is_small = len(batch) <= BRIEF_COMPRESSED_BYTES_MAX or header.codec is Compression.NONE
+    records_max = BRIEF_RECORDS_MAX_PURE if kernel.compiled is None else BRIEF_RECORDS_MAX
+    return is_small and header.record_count <= records_max
 
 
 def try_check_small(policy: TopicPolicy, batch: memoryview) -> tuple[BatchHeader, int, int] | None:

@@ -57,6 +57,7 @@ from ..topics.configs import get_config, has_idle_advance
 from .aborted_transactions import AbortedTransactions
 from .admission import TopicPolicy, check_records, check_times, try_check_small
 from .commands.splits import RaiseLogStart
+from .delay_recorder import DelayRecorder
 from .describe_producers import describe_producers
 from .event_times import find_by_timestamp
 from .history_reads import HistoryReader
@@ -100,7 +101,7 @@ class TransactionOpener(Protocol):
 class Partition:
     """The leader's API for one partition. The node creates a new instance when the topic's settings change."""
 
-    __slots__ = ("_chain", "_policy", "_rejections", "_retimer", "_shard", "_txn_opener", "index", "topic")
+    __slots__ = ("_chain", "_delays", "_policy", "_rejections", "_retimer", "_shard", "_txn_opener", "index", "topic")
 
     def __init__(  # noqa: PLR0913, PLR0917 - one parameter per dependency
         self,
@@ -112,6 +113,7 @@ class Partition:
         rejections: ConfirmedRejections,
         txn_opener: "TransactionOpener | None" = None,
         retimer: Retimer | None = None,
+        delays: DelayRecorder | None = None,
     ) -> None:
         """If `txn_opener` is None, transactions are not supported. A topic with `event.time.path` needs a `retimer`."""
         assert policy.is_retimed == (retimer is not None), f"The retimer does not match the settings of {topic.name}."
@@ -123,6 +125,7 @@ class Partition:
         self._rejections = rejections
         self._txn_opener = txn_opener
         self._retimer = retimer
+        self._delays = delays
 
     @property
     def shard(self) -> Shard:
@@ -210,6 +213,8 @@ class Partition:
             if isinstance(error, WriterSchemaPendingError) and has_idle_advance(self.topic.configs):
                 self._shard.has_schema_rejection = True
             if not self._shard.acknowledge_retry(self._chain.newest, batch.header, cast("OnDone", on_done)):
+                if self._delays is not None and isinstance(error, InvalidTimestampError):
+                    self._delays.add_rejected(batch, self._chain.newest, now_ms, client_id)
                 raise
 
     def try_append(self, content: memoryview, acks: int, now_ms: int, on_done: OnDone, client_id: str) -> bool:
@@ -238,6 +243,8 @@ class Partition:
         except ShardingError:
             return False
         split.record_sender(base_offset, client_id, greatest_ms, now_ms)
+        if self._delays is not None and split.next_offset != base_offset:
+            self._delays.add(content, header, least_ms, split, now_ms, client_id)
         return True
 
     def _admit(
@@ -294,6 +301,8 @@ class Partition:
         if batch.retiming is not None and split.next_offset != base_offset:
             batch.retiming.on_admitted()
         split.record_sender(base_offset, client_id, header.max_timestamp_ms, now_ms)
+        if self._delays is not None and split.next_offset != base_offset:
+            self._delays.add(content, header, least_ms, split, now_ms, client_id)
 
     def _defer_append(
         self, batch: CheckedBatch, membership: TxnMembership | None, retry: Callable[[], None], on_done: OnDone

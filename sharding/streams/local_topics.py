@@ -16,6 +16,7 @@ from uuid import UUID
 
 from store.decoding.schema_cache import SchemaId
 from store.index.tick_emission import Ledger
+from store.model.events import TIMESTAMP_MS_MIN
 from store.model.field_ids import FieldIds, select_ids
 from store.model.schema import Schema
 from store.model.ticks import LatePolicy, Tick, no_tick
@@ -223,6 +224,8 @@ class LocalTopic:
         self.placement: object = None
         # Consecutive unsealed ticks, copied from another node because partition 0 is remote (`spread.mirror`).
         self.copied_ticks: list[Tick] = []
+        # The highest timestamp when the progress of remote shards was last read.
+        self.remote_newest_ms = TIMESTAMP_MS_MIN
 
     def open_prefix_cache(self, version: object) -> PrefixCache:
         if self.prefix_cache is None or self.prefix_cache.version != version:

@@ -45,6 +45,7 @@ from ..shards.commands.sources import Delivered
 from ..shards.commands.splits import Open
 from ..shards.commands.ticks import CommitTick, Fence, SetLease
 from ..shards.commands.transactions import Mark
+from ..shards.delay_recorder import DelayRecorders
 from ..shards.partition_log import DECODED_BYTES_MAX, DecodedBatchCache
 from ..shards.shard import Shard
 from ..shards.write_split import WriteSplit
@@ -214,6 +215,7 @@ class TimeServices:
         )
         self.local_runs = LocalRuns(node, topics, files, self.copies)
         self.collector = FileCollector(files, self.local_runs, logger=logger)
+        self.delays = DelayRecorders()
         self.heap_trimmer = HeapTrimmer(background)
         self.snapshots = snapshots = QuerySnapshots(
             topics=topics,
@@ -366,6 +368,7 @@ class TimeServices:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         for part in (self._monitor, self.notifier, self.demand, self.mirror, self.remote_runs, self.replica_calls):
             await part.close()
+        await self.delays.close()
         for unsubscribe in self._unsubscribers:
             unsubscribe()
         self.indexes.close()

@@ -140,6 +140,18 @@ FIRING = {
         # A backfill has just started.
         {'timesplit_materialized_view_lag_seconds{topic="v"}': "_x170 86400-600x10"},
     ),
+    "TimesplitLateEvents": (
+        {"timesplit_late_events_total": "0+20x180", "timesplit_topic_written_records_total": "0+1000x180"},
+        {
+            'timesplit_late_events_total{topic="few"}': "0+5x180",
+            'timesplit_topic_written_records_total{topic="few"}': "0+1000x180",
+            'timesplit_late_events_total{topic="restarted"}': "900x164 0 900x15",
+        },
+    ),
+    "TimesplitWatermarkBehind": (
+        {"timesplit_watermark_lag_seconds": "3600x180"},
+        {"timesplit_watermark_lag_seconds": "0x175 3600x5"},
+    ),
     "TimesplitMaterializedViewMissedEvents": (
         moved_counter("missed_events", 3, 4),
         moved_counter("missed_events", 3, 3),

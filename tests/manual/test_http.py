@@ -11,7 +11,7 @@ import pytest
 from starlette.applications import Starlette
 from starlette.routing import BaseRoute, Mount, Route
 
-from gateway.http.app import NOT_IMPLEMENTED_PATHS, build_app
+from gateway.http.app import build_app
 from gateway.http.middleware import RequestMiddleware
 from tests.support.fake_stream import FakeStreamNode
 from tests.support.markdown import DOCS
@@ -65,11 +65,6 @@ def test_every_example_in_the_http_docs_gets_the_documented_response(served: Nod
             assert matches_documented(json.loads(documented), json.loads(found)), f"{method} {path}: {found}"
 
 
-def test_unimplemented_endpoints_are_documented() -> None:
-    documented = ENDPOINTS.read_text().split("## Unimplemented endpoints")[1]
-    assert all(f"`{path.split('/')[-1]}`" in documented for path in NOT_IMPLEMENTED_PATHS)
-
-
 def test_every_endpoint_is_documented_with_its_required_permission() -> None:
     app = build_app(FakeStreamNode(), is_ready=bool, render_metrics=bytes, now_ms=int)
     assert isinstance(app, RequestMiddleware)
@@ -84,7 +79,7 @@ def test_every_endpoint_is_documented_with_its_required_permission() -> None:
 def list_endpoints(routes: Iterable[BaseRoute], folder: str = "") -> Iterator[str]:
     """Yield "METHOD /path" for each implemented route."""
     for route in routes:
-        if isinstance(route, Route) and route.path.removeprefix("/") not in NOT_IMPLEMENTED_PATHS:
+        if isinstance(route, Route):
             yield from (f"{method} {folder}{route.path_format}" for method in (route.methods or set()) - {"HEAD"})
         elif isinstance(route, Mount):
             yield from list_endpoints(route.routes, folder + route.path)

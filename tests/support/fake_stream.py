@@ -7,6 +7,7 @@ import anyio
 import pyarrow as pa
 
 from sharding.api.consistency import FULLY_FRESH, LINEARIZABLE, Consistency, Freshness
+from sharding.api.lateness import LatenessReport
 from sharding.api.streams import (
     AggregateResult,
     BlockingTransaction,
@@ -183,6 +184,10 @@ class FakeStreamsByName(FakeStreams):
     def get(self, name: str) -> StreamApi:
         self._node.topics.get(name)
         return self.by_name[name]
+
+    async def describe_lateness(self, topic: Topic, target: float) -> LatenessReport:
+        counts = {"lateness_ms": 0, "event_count": 0, "late_count": 0, "idle_late_count": 0}
+        return LatenessReport(since=None, buckets=[], clients=[], is_sampled=False, is_partial=False, **counts)
 
 
 class FakeStreamNode(FakeNode):

@@ -12,8 +12,6 @@ from gateway.http.app import build_app
 from gateway.http.openapi import build_document
 from tests.support.fake_stream import FakeStreamNode
 
-NOT_BUILT = re.compile(r"/api/v1/topics/[^/]+/lateness")
-
 
 @cache
 def list_declared() -> list:
@@ -66,7 +64,7 @@ def is_required(header: str) -> bool:
 
 def find_operation(method: str, path: str) -> dict | None:
     found = next((template for form, template in templates() if form.fullmatch(path)), None)
-    if found is None or NOT_BUILT.fullmatch(path):
+    if found is None:
         return None
     return strict_document()["paths"][found].get("get" if method == "HEAD" else method.lower())
 

@@ -14,8 +14,9 @@ from .tables import show_json, show_table
 @topic_argument
 @node_options
 def command(topic: str, address: NodeTarget, *, is_json: bool) -> None:
-    """Show a topic's watermark, the partition or source that holds it back, and the partition furthest ahead."""
-    found = NodeClient(address).request_object("GET", make_path("topics", topic, "watermark"))
+    """Show a topic's watermark, what holds it back, and advice if events arrive late."""
+    client = NodeClient(address)
+    found = client.request_object("GET", make_path("topics", topic, "watermark"))
     if is_json:
         show_json(found)
         return
@@ -40,4 +41,9 @@ def command(topic: str, address: NodeTarget, *, is_json: bool) -> None:
         rows.append({"what": "load"})
     show_table(rows, columns)
     if found["watermark"] is None:
-        click.echo(f"{topic} has no watermark yet. The first one follows shortly after its first records.", err=True)
+        click.echo(f"{topic} has no watermark yet.", err=True)
+    # A node that gives no reason has no advice either.
+    if reason := found.get("reason"):
+        click.echo(reason, err=True)
+        if advice := client.request_object("GET", make_path("topics", topic, "lateness"))["advice"]:
+            click.echo(advice, err=True)

@@ -29,6 +29,7 @@ from ..config.settings import Settings, parse_address
 from ..observability.balancing_metrics import collect_balancing_metrics
 from ..observability.cep_metrics import CepMetrics
 from ..observability.clock_health import collect_clock_metrics, find_clock_reasons
+from ..observability.finality_metrics import collect_finality_metrics
 from ..observability.materialized_metrics import collect_materialized_metrics
 from ..observability.metrics import (
     collect_buffer_metrics,
@@ -121,6 +122,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     exposition.add(lambda: collect_certificate_metrics(security.certificate))
     exposition.add(lambda: collect_stream_metrics(node), may_pause=True)
     exposition.add(lambda: collect_clock_metrics(node))
+    exposition.add(lambda: collect_finality_metrics(node.time.topics, node.now_ms()))
     exposition.add(lambda: collect_transaction_metrics(node, wall_ms()))
     exposition.add(lambda: collect_group_metrics(node, lag_tracker))
     exposition.add(lambda: collect_source_metrics(node.sources.list_led_sources(), wall_ms()))

@@ -15,6 +15,7 @@ from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.node import NodeApi
 from sharding.api.streams import BlockingTransaction, PartitionEnd, RewriteProgress, SplitDescription, StreamApi
 from sharding.services.stream_access import open_stream
+from sharding.services.watermark_reasons import explain_watermark
 
 from ..admission import Admission
 from ..api_route import FOLLOW_MEDIA_TYPES, ROW_MEDIA_TYPES, WRITE_STATUSES, ApiRoute, Needs
@@ -246,6 +247,7 @@ class StreamEndpoints:
                 "recovery": found.recovery and msgspec.to_builtins(found.recovery),
                 "source": found.source,
                 "is_leased": found.is_leased,
+                "reason": await explain_watermark(self._node, request.path_params["topic"], found),
             }
         )
 

@@ -27,6 +27,9 @@ export function make(selector, attributes, ...children) {
   return fill(element, attributes, children);
 }
 
+/** Split a message into text and the code that it has in backticks. */
+export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? make("code", {}, part) : part));
+
 /** Create an SVG element, with the same arguments as `make`. */
 export function makeSvg(selector, attributes, ...children) {
   const [tag, ...classes] = splitSelector(selector);

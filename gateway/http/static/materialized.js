@@ -1,7 +1,7 @@
 // The status of materialized views, from information_schema.materialized_views: a tag in the sidebar, and a panel.
 
 import { LatestRequest, LoginRequiredError, callApi } from "./api.js";
-import { byId, make, replace } from "./dom.js";
+import { byId, make, replace, withCode } from "./dom.js";
 import { formatDuration, pluralize } from "./format.js";
 import { formatIsoTime } from "./time.js";
 import { renderTopicLink } from "./topic_names.js";
@@ -49,6 +49,7 @@ function renderStatus(status, problem, topics) {
       status.lag_ms !== null && fact("lag", formatDuration(status.lag_ms)), status.missed_count > 0 && warn(`missed ${pluralize(status.missed_count, "late event")}`),
       status.skipped_before !== null && warn(`rows may be missing before ${formatIsoTime(status.skipped_before)}`)),
     problem === "blocked" && make("p.refusal", {}, status.error ?? `Viewing the cause requires the Read permission on ${status.source === null ? "its source" : `topic ${status.source}`}.`),
+    status.waiting_for && make("p.quiet", {}, withCode(status.waiting_for)),
     status.definition !== null && make("details.definition", {}, make("summary", {}, "Definition"), make("pre", {}, status.definition),
       make("div.line", {}, fact("kind", status.kind), fact("delay", formatDuration(status.delay_ms)), fact("owner", status.owner))),
   ];

@@ -7,6 +7,7 @@ import { makeInteractive, onPoint, pointAt } from "./axis.js";
 import { announce, make, render, replace, select, toggleGroup, whenPointerReleased } from "./dom.js";
 import { NUMBERS, guessValueAttribute } from "./field_roles.js";
 import { addCondition, isCondition, onlyLate } from "./filter.js";
+import { LatenessPanel } from "./lateness.js";
 import { MEASUREMENT, fetchMeasurements } from "./measurements.js";
 import { countTrack, lateTrack, nonFinalArea, seriesColor, valueTrack, watermarkLine } from "./plot.js";
 import { isLive, toRangeParams } from "./range.js";
@@ -34,6 +35,7 @@ const filterParams = () => ({ ...(view.where ? { where: view.where } : {}), ...(
 export function open({ own, tracks, below }, onFail) {
   const request = new LatestRequest(), pointsRequest = new LatestRequest(), late = new LatestRequest(), keyRequest = new LatestRequest(), table = new RecordTable(below, onFail), attributes = new AttributePicker("Plot fields of the values"), warnings = new TopicWarnings();
   const palette = new SeriesPalette(), measurementsRequest = new LatestRequest(), valuesRequest = new LatestRequest();
+  const lateness = new LatenessPanel();
   let drawn = null, by = "", measurements = [], controlsUrl = "";
 
   // The measurement restricts only the plotted values. The event counts and the table cover all measurements.
@@ -66,7 +68,7 @@ export function open({ own, tracks, below }, onFail) {
       ],
         !topic.schema && attributes.of(path),
       texts.length > 0 && select("by", [[NO_GROUPING, "no grouping"], ...texts], by || NO_GROUPING, (name) => updateView({ by: name, one: "" })),
-      all > MAX_POINT_EVENTS && select("per", windowOptions(span, count, view.per), view.per ?? "", (per) => updateView({ per })))), warnings.node);
+      all > MAX_POINT_EVENTS && select("per", windowOptions(span, count, view.per), view.per ?? "", (per) => updateView({ per })), lateness.node)), warnings.node);
   }
 
   function buildQuery({ topic, span, axis }) {
@@ -184,6 +186,7 @@ export function open({ own, tracks, below }, onFail) {
     async refresh(context) {
       const { path, topic, axis, state } = context;
       warnings.refresh(context);
+      lateness.refresh(context);
       // The attribute in the URL may have been removed or renamed.
       const isKnown = Object.hasOwn(topic.columns, view.by ?? "") || view.by?.startsWith("_");
       const lines = view.by === NO_GROUPING ? "" : isKnown ? view.by : await guessKeyAttribute(keyRequest, context);
@@ -226,6 +229,7 @@ export function open({ own, tracks, below }, onFail) {
       late.close();
       keyRequest.close();
       warnings.close();
+      lateness.close();
       table.close();
       drawn?.unsubscribe?.();
     },

@@ -237,6 +237,8 @@ class ProgressReader:
             if not isinstance(report, ShardProgress) or not report.has_leader:
                 leaderless.append(numbers[0])
         reports = [one for one in remote.values() if isinstance(one, ShardProgress)]
+        if reports and (local := self._topics.by_id.get(topic.topic_id)) is not None:
+            local.remote_newest_ms = max((one.greatest_ms for one in found.values()), default=TIMESTAMP_MS_MIN)
         available_ms = min((one.available_ms for one in reports if one.available_ms is not None), default=None)
         count = next((one for one in range(topic.partition_count) if one not in found), topic.partition_count)
         return TopicProgress(

@@ -4,7 +4,7 @@ import io
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from unittest.mock import AsyncMock
+from unittest.mock import ANY, AsyncMock
 
 import anyio
 import pyarrow as pa
@@ -14,7 +14,7 @@ import pytest
 from gateway.authentication.login_throttle import LoginThrottle
 from gateway.authentication.request_auth import AuthServices
 from gateway.http.admission import JSON_BYTES_MAX
-from gateway.http.app import NOT_IMPLEMENTED_PATHS, build_app
+from gateway.http.app import build_app
 from gateway.http.health_reason import Reason
 from gateway.http.metrics import HttpMetrics
 from gateway.http.settings import HttpSettings
@@ -157,13 +157,6 @@ def test_a_wrong_method_is_a_problem_that_lists_the_allowed_ones(path: str, allo
     response = run(lambda client: client.get(path, method="PUT"), ApiHarness())
     assert_problem(response, 405, "PUT")
     assert response.headers["allow"] == allowed
-
-
-@pytest.mark.parametrize("path", NOT_IMPLEMENTED_PATHS)
-def test_an_unimplemented_route_is_reported_as_such(path: str) -> None:
-    path = f"{API}/{path.format(topic='t')}"
-    assert_problem(get(path), 501, "not implemented")
-    assert_problem(post(path, {}), 501, "not implemented")
 
 
 async def test_an_internal_error_is_a_problem_without_internal_details() -> None:
@@ -496,7 +489,7 @@ def test_aggregate_offsets_watermark_splits_and_seal() -> None:
     assert get(f"{API}/topics/t/watermark", "", api).json() == {
         "tick": 3, "watermark": 5, "cut": [7], "late_count": 1,
         "ahead": {"partition": 0, "client_id": "<b>fast</b>\x1b", "last_ms": 9}, "held_by": None,
-        "aborted": None, "recovery": None, "source": None, "is_leased": False,
+        "aborted": None, "recovery": None, "source": None, "is_leased": False, "reason": ANY,
         "transaction": {"transactional_id": "<i>tx</i>", "partition": 0, "first_offset": 4, "client_id": None},
     }  # fmt: skip
     unread = {"partition": 0, "offset": 3, "timestamp": 5, "client_id": "<b>", "cause": "empty"}
@@ -513,6 +506,7 @@ def test_aggregate_offsets_watermark_splits_and_seal() -> None:
 
 
 BAD = [
+    *(("lateness", f"target={one}", "target") for one in ("1", "0.0", "99", "nan", "")),
     ("events", "from=yesterday", "from"),
     ("events", "to=", "to"),
     ("events", "limit=0", "limit"),

@@ -12,7 +12,6 @@ from gateway.audit import AuditLog
 from gateway.authentication.login_throttle import LoginThrottle
 from gateway.authentication.request_auth import AuthServices
 from gateway.http.api_route import OPEN
-from gateway.http.app import NOT_IMPLEMENTED_PATHS
 from gateway.http.middleware import RequestMiddleware
 from gateway.http.registry_operations import RegistryRoute
 from sharding.access.interfaces import (
@@ -182,7 +181,7 @@ def test_every_route_is_declared_exactly_once() -> None:
         f"{method} {re.sub(r':[a-z]+', '', route.path)}"
         for route in list_routes(around.app)
         for method in route.methods or ()
-        if method != "HEAD" and route.path[1:] not in NOT_IMPLEMENTED_PATHS
+        if method != "HEAD"
     }
     assert len(served) == len(list_declared())
     assert served == index_routes().keys()

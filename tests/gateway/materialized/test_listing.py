@@ -17,3 +17,5 @@ async def test_the_listing_names_only_a_source_that_the_user_may_describe(tmp_pa
         await one.node.access.add_acls([ADMIN, *grants, acl("User:ann", Operation.DESCRIBE, "t")])
         listing = "SELECT name, source FROM information_schema.materialized_views"
         assert [await one.query(listing, user) for user in (ANN, BOB)] == [[("v", "t")], [("v", None)]]
+        listing = "SELECT waiting_for IS NULL FROM information_schema.materialized_views"
+        assert [await one.query(listing, user) for user in (ANN, BOB)] == [[(False,)], [(True,)]]

@@ -19,6 +19,7 @@ ONLINE = """
     topics alter metrics --config value.format=line
     topics alter metrics --config event.time.format=ns
     topics alter metrics --config lateness.ms=60000
+    topics alter metrics --config idle.ms=60000 --config idle.advance.ms=60000
     topics alter metrics --config view.enabled=true
     topics alter metrics --config schema.ids.headers=true
     topics alter metrics --config schema.ids.skipped=7

@@ -98,6 +98,7 @@ def test_topics_are_listed_created_described_and_deleted(run: Run) -> None:
     assert run("topics", "describe", "new", "--json").json()["watermark"] is None
     assert "no watermark yet" in run("watermark", "new").err
     assert run("topics", "create", "plain").out == "Created topic plain with 1 partition.\n"
+    assert "not a stream" in run("watermark", "plain").err
     assert run("topics", "delete", "plain").out == "Deleted topic plain.\n"
     assert run("topics", "delete", "new", "--json").json() == {"deleted": "new"}
 
@@ -404,6 +405,7 @@ def test_watermark_shows_the_clients_and_holds_that_affect_it(
         "recovery",
         "source",
         "is_leased",
+        "reason",
     }
     ahead = {"partition": 1, "client_id": "\x1b[2J", "last_ms": T0 + 1000}
     found = {"tick": 1, "watermark": T0, "cut": [1], "late_count": 0, "ahead": ahead, "held_by": None}

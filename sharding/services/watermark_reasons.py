@@ -1,0 +1,106 @@
+"""Explains what a topic's watermark waits for, and so why a window does not close.
+
+The text needs `Describe` on the topic. Names that clients choose are escaped, because terminals show it.
+"""
+
+import asyncio
+from typing import Final
+
+from store.inspection.fix_commands import topics_command
+from store.model.events import TIMESTAMP_MS_MAX
+from store.model.timestamps import format_timestamp_ms
+
+from ..api.node import NodeApi
+from ..api.streams import PartitionEnd, StreamApi, WatermarkDescription
+from ..api.topics import Topic
+from ..errors import ShardingError
+from ..shards.watermark_rules import TickRule
+from ..topics.configs import has_events, is_compacted, is_restoring
+
+TIMEOUT_S: Final = 2.0
+IDLE_ADVANCE_MS_MIN: Final = 60_000
+
+
+async def explain_watermark(node: NodeApi, name: str, found: WatermarkDescription | None = None) -> str:
+    """Return the reason, with a remedy if one is needed. It reads the watermark unless that is given."""
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            topic = (stream := node.streams.get(name)).topic
+            found, rule = found or await _read_watermark(stream), TickRule.from_configs(topic.configs)
+            if reason := _explain_settings(topic, rule):
+                return reason
+            if (holder := found.held_by) and node.partitions.get_leader(topic, holder.partition)[0] < 0:
+                return f"The watermark of {name} waits for partition {holder.partition}, which has no leader."
+            if hold := _find_hold(found):
+                return f"The watermark of {name} waits for {hold}."
+            if holder is not None:
+                return _explain_partition(name, rule, holder)
+            ends_ms = [one.last_ms for one in await stream.list_partition_ends() if one.last_ms is not None]
+    except (ShardingError, TimeoutError) as error:
+        return f"The state of {name} is not available. {error}".strip()
+    return _explain_progress(name, rule, found, max(ends_ms, default=None))
+
+
+async def _read_watermark(stream: StreamApi) -> WatermarkDescription:
+    try:
+        # Unlike the call below, this does not make an unread stream tick more often.
+        return stream.watermark()
+    except ShardingError:
+        return await stream.describe_watermark()
+
+
+def _explain_settings(topic: Topic, rule: TickRule) -> str | None:
+    if is_restoring(topic.configs):
+        return f"The watermark of {topic.name} waits until the topic is restored."
+    if topic.is_materialized:
+        return f"The watermark follows the materialized view {topic.name}. See information_schema.materialized_views."
+    if is_compacted(topic.configs):
+        return f"Topic {topic.name} is compacted, so no watermark follows its records."
+    if not has_events(topic.configs):
+        command = topics_command("alter", topic.name, ["--config", "view.enabled=true"])
+        return f"Topic {topic.name} is not a stream, so no watermark follows its records. Make it one with `{command}`."
+    if rule.lateness_ms == TIMESTAMP_MS_MAX:
+        return f"Events do not advance the watermark of {topic.name}, because lateness.ms has its maximum."
+    return None
+
+
+def _find_hold(found: WatermarkDescription) -> str | None:
+    if (txn := found.transaction) is not None:
+        return f"the open transaction {txn.transactional_id!r} in partition {txn.partition}"
+    if (recovery := found.recovery) is not None:
+        return f"producers to reconnect after an outage ({recovery.cause}), as recovery.ms allows"
+    if found.source is not None:
+        return f"the edge source {found.source!r}. Restore its link, or retire it"
+    if found.is_leased:
+        return "a load, which holds a lease on it"
+    return found.aborted and f"a retry of the aborted transaction {found.aborted.transactional_id!r}, for idle.ms"
+
+
+def _explain_partition(name: str, rule: TickRule, end: PartitionEnd) -> str:
+    if end.last_ms is None:
+        return f"The watermark of {name} waits up to idle.ms={rule.idle_ms} for an event in partition {end.partition}."
+    return (
+        f"The watermark of {name} stays lateness.ms={rule.lateness_ms} behind its slowest partition, {end.partition},"
+        f" whose newest event has the time {format_timestamp_ms(end.last_ms)}"
+        f"{f' and is from client {end.client_id!r}' if end.client_id else ''}."
+    )
+
+
+def _explain_progress(name: str, rule: TickRule, found: WatermarkDescription, newest_ms: int | None) -> str:
+    """Explain a watermark that no partition holds, because all are idle or have passed the clock's bound."""
+    if newest_ms is None:
+        return f"Topic {name} has no events yet."
+    if found.watermark_ms is None or found.watermark_ms < newest_ms:
+        ahead = f" Partition {found.ahead.partition} has events from the future." if found.ahead else ""
+        return f"The watermark of {name} waits for the broker's clock, within lateness.ms or clock.ahead.ms.{ahead}"
+    seal = f"timesplit splits --seal --watermark now {'-- ' * name.startswith('-')}{name}"
+    once = f"To close all windows up to now, which makes earlier events late from then on, run `{seal}`."
+    if rule.idle_advance_ms is not None:
+        return f"Topic {name} is idle, and its watermark advances after idle.advance.ms={rule.idle_advance_ms}. {once}"
+    command = topics_command(
+        "alter", name, ["--config", f"idle.advance.ms={max(rule.lateness_ms, IDLE_ADVANCE_MS_MIN)}"]
+    )
+    return (
+        f"Topic {name} is idle, so its last window stays open until a newer event arrives. To let the watermark advance"
+        f" without events, run `{command}`. {once}"
+    )
