@@ -9,7 +9,7 @@ from sharding.api.materialized import ViewPosition
 from ..lifecycle.plan import STREAM
 from .model import Event, Period, Step, TopicLog, ViewModel
 from .producers import to_alias
-from .views import FIRST_LEAST, REPLACED_LEAST, WITHIN_MS, Row, View
+from .views import FIRST_LEAST, REPLACED_LEAST, TABLE, WITHIN_MS, Row, View
 
 
 def check_steps(model: ViewModel, view: View, counts: Counter[str]) -> Iterator[str]:
@@ -28,6 +28,9 @@ def check_steps(model: ViewModel, view: View, counts: Counter[str]) -> Iterator[
         counts["steps that skipped expired events"] += step.position.gaps.count - before.gaps.count
         counts["stragglers"] += len(checker.stragglers)
         counts["stragglers missed"] += checker.missed_count
+        counts["parts of a millisecond"] += bool(before.partial_offsets)
+        counts["rows with an updated lookup"] += sum(one.rate > 1 for one in step.rows)
+        counts["rows with an added column"] += sum(bool(one.added) for one in step.rows)
         counts["rows checked"] += len(step.rows)
         before = step.position
 
@@ -45,6 +48,7 @@ class StepChecker:
         self._new = [one for one in self._covered if not one.is_covered(before)]
         self._erased = {to_alias(one.key) for one in model.erasures if one.start_s <= step.committed_s}
         self.stragglers = [one for one in self._new if one.time_ms < before.complete_before_ms]
+        self._begun_ms = before.complete_before_ms + bool(before.partial_offsets)
         self.missed_count = step.position.missed.count - before.missed.count
         # The source may lack events before this time.
         self._retained_ms = step.expired_ms + 1 if view.source == STREAM else self._get_upstream().skipped_before_ms
@@ -55,6 +59,7 @@ class StepChecker:
         yield from self._check_position()
         yield from self._check_watermarks()
         yield from min(([*self._check_rows(least)] for least in self._list_versions()), key=len)
+        yield from self._check_lookups()
         yield from self._check_missed()
         yield from self._check_exposure()
 
@@ -85,7 +90,8 @@ class StepChecker:
             yield f"skip without a reason: the source is complete from {self._retained_ms}"
         is_replaced = before.query_checksum != after.query_checksum and REPLACED_LEAST in self._list_versions()
         if after.rebound_ms > max(
-            after.skipped_before_ms, before.complete_before_ms if is_replaced else before.rebound_ms
+            after.skipped_before_ms,
+            before.complete_before_ms + bool(before.partial_offsets) if is_replaced else before.rebound_ms,
         ):
             yield f"skip without a reason: stragglers before {after.rebound_ms} count as missed"
         is_affected = before.complete_before_ms < self._retained_ms < after.complete_before_ms
@@ -121,14 +127,24 @@ class StepChecker:
             expected = Counter(one for one in expected.elements() if one.time_ms >= first_ms)
         else:
             expected -= view.compute((one.row for one in self._covered if one.is_covered(self._before)), least)
-        found = Counter(self._step.rows)
+        found = Counter(one._replace(rate=0) for one in self._step.rows)
         missing = [one for one in (expected - found).elements() if not self._may_be_absent(one)]
         if extra := [*(found - expected)]:
             yield f"wrong or repeated row: {extra[:3]}"
         if view.kind == "deduplication" and len(missing) <= self.missed_count:
-            missing = [one for one in missing if one.time_ms >= min(first_ms, self._comparable_ms)]
+            missing = [one for one in missing if one.time_ms >= min(self._begun_ms, self._comparable_ms)]
         if missing:
             yield f"missing row: {missing[:3]}"
+
+    def _check_lookups(self) -> Iterator[str]:
+        """A row has a value that its key had at some time between the previous step and this one."""
+        end_s, topics = self._step.committed_s, self._model.topics
+        start_s = max((one.committed_s for one in topics[self._view.name].steps if one.committed_s < end_s), default=0)
+        for row in self._step.rows if self._view.has_lookup else ():
+            updates = [one for one in topics[TABLE].events if one.row.w == row.w and one.written_s <= end_s]
+            allowed = [0, *(one.row.n for one in updates)][sum(one.written_s < start_s for one in updates) :]
+            if row.rate not in allowed:
+                yield f"wrong lookup: {row} has none of the rates {allowed}"
 
     def _check_missed(self) -> Iterator[str]:
         """The count is exact, unless a straggler or its original may be erased, expired or filtered differently."""
@@ -136,7 +152,7 @@ class StepChecker:
         if self._view.is_aggregated:
             least, most = sum(not self._may_be_absent(one.row) for one in self.stragglers), len(self.stragglers)
         elif self._view.kind == "deduplication":
-            most = sum(one.time_ms < self._comparable_ms for one in self.stragglers)
+            most = sum(one.time_ms < self._comparable_ms for one in self._new if one.time_ms < self._begun_ms)
         if not least <= self.missed_count <= most:
             yield f"wrong missed_count: it rose by {self.missed_count} instead of {least} to {most}"
 
@@ -174,7 +190,10 @@ def check_restore(model: ViewModel, view: View, originals: dict[str, TopicLog], 
         return
     for step in original.steps if origin.has_started else ():
         count += len(step.rows)
-        if all(getattr(step.position, one) == getattr(origin, one) for one in ("complete_before_ms", "offsets")):
+        if all(
+            getattr(step.position, one) == getattr(origin, one)
+            for one in ("complete_before_ms", "offsets", "partial_offsets")
+        ):
             break
     for problem in check_read(model, original.events[:count], restored.events, now_s):
         yield f"restored {problem} in {view.name} at {_describe(origin)}"

@@ -12,7 +12,7 @@ from sharding.shards.commands.materialized import SetViewPosition
 from sharding.shards.commands.transactions import Mark
 from store.model.events import TIMESTAMP_MS_MIN, Record
 from store.model.ticks import Tick
-from store.records.batches import TRANSACTIONAL, decode_records
+from store.records.batches import CODEC_MASK, TRANSACTIONAL, decode_records
 
 from ..invariant_monitor import InvariantMonitor, _commands
 from ..lifecycle.model import NEVER, Model
@@ -27,6 +27,8 @@ class Event(NamedTuple):
     written_s: float = 0.0
 
     def is_covered(self, position: ViewPosition) -> bool:
+        if position.partial_offsets and self.time_ms == position.complete_before_ms:
+            return self.offset < position.partial_offsets[self.partition]
         end = position.offsets[self.partition] if position.offsets else 0
         return self.time_ms < position.complete_before_ms and self.offset < end
 
@@ -72,6 +74,8 @@ class ViewModel(Model):
     revocations: list[Period] = field(default_factory=list)
     expired_ms: int = TIMESTAMP_MS_MIN
     delay_ms: int = 0
+    # The events of a batch have one timestamp.
+    has_bursts: bool = False
 
 
 class LogRecorder:
@@ -93,6 +97,8 @@ class LogRecorder:
             if kind == Append.TYPE and (append := Append.decode(version, part)).topic_id in self._logs:
                 events = self._list_committed(append)
                 self.get_log(append.topic_id).events += events
+                if self.get_log(append.topic_id).steps and append.header.attributes & CODEC_MASK:
+                    self._world.counts["compressed batches of steps"] += 1
                 rows[append.topic_id] += [one.row for one in events]
             elif kind == Mark.TYPE and (mark := Mark.decode(version, part)).topic_id in self._logs:
                 events = self._transactions.pop((mark.topic_id, mark.partition, mark.producer_id), [])
@@ -118,5 +124,5 @@ class LogRecorder:
 
 def to_event(partition: int, record: Record, written_s: float = 0.0) -> Event:
     value = orjson.loads(record.value)
-    row = Row(record.timestamp_ms, record.key, value["w"], value["n"])
+    row = Row(record.timestamp_ms, record.key, value["w"], value["n"], value.get("rate") or 0, value.get("added") or 0)
     return Event(record.timestamp_ms, partition, record.offset, row, written_s)

@@ -26,6 +26,7 @@ QUIET = {
     "has_transactions": False,
     "has_retention": False,
     "has_small_budgets": False,
+    "has_large_windows": False,
 }
 
 

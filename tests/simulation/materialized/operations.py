@@ -30,8 +30,9 @@ from ..scale_out.changes import ClusterChanges
 from .checkers import check_read
 from .model import Event, Period, ViewModel, to_event
 from .plan import Plan
+from .producers import SHARED_KEY, to_alias
 from .services import ViewServices
-from .views import FIRST_LEAST, REPLACED_LEAST, VIEWS
+from .views import FIRST_LEAST, REPLACED_LEAST, TABLE, VIEWS
 
 OWNER = Requester(Principal("owner"), "127.0.0.1")
 DENIALS = AclFilter(permission=Permission.DENY)
@@ -50,7 +51,9 @@ class ViewOperations(Operations):
     ) -> None:
         super().__init__(client, cluster, plan, model, keys, folder, backups)
         self.services = ViewServices(cluster, folder)
-        self.topics = (STREAM, *plan.views)
+        self._inputs = (STREAM, TABLE) if plan.has_table else (STREAM,)
+        self.topics = (*self._inputs, *plan.views)
+        self._rate = 0
         self._call = ClusterChanges(client, cluster, folder).call
 
     async def create_source(self) -> None:
@@ -63,8 +66,18 @@ class ViewOperations(Operations):
         # Only a topic without a schema is spread when it is created.
         await self.admin.request("POST", "/topics", spec | {"configs": {} if plan.is_spread else configs})
         await self.admin.request("PATCH", f"/topics/{STREAM}", {"configs": configs})
+        if plan.has_table:
+            settings = {"cleanup.policy": "compact", "schema": configs["schema"]}
+            await self.admin.request("POST", "/topics", spec | {"name": TABLE, "partitions": 1, "configs": settings})
+            await self.update_table()
         if "revoke" in plan.operations:
             await self._call("the first ACLs", lambda node: node.access.add_acls(GRANTS))
+
+    async def update_table(self) -> None:
+        """Raise the rate of the shared key. The other keys have no row."""
+        self._rate += 1
+        record = {"key": SHARED_KEY.decode(), "value": {"w": to_alias(SHARED_KEY), "n": self._rate}}
+        await self.admin.request("POST", f"/topics/{TABLE}/records", {"records": [record]})
 
     async def create_views(self) -> None:
         for name in self._plan.views:
@@ -104,7 +117,7 @@ class ViewOperations(Operations):
         await super().erase(topic)
 
     async def seal(self) -> None:
-        name = self._random.choice(self.topics)
+        name = self._random.choice((STREAM, *self._plan.views))
         with suppress(TimeoutError):
             async with asyncio.timeout(3):
                 await self.admin.request("POST", f"/topics/{name}/splits/seal")
@@ -140,7 +153,8 @@ class ViewOperations(Operations):
     async def delete_and_restore(self) -> None:
         for name in reversed(self._plan.views):
             await self.run_sql(f"DROP MATERIALIZED VIEW IF EXISTS {name}")
-        await self.admin.request("DELETE", f"/topics/{STREAM}")
+        for name in self._inputs:
+            await self.admin.request("DELETE", f"/topics/{name}")
         code, report = await self.admin.run_command(restore.command, str(self.backup_folder))
         assert code == 0, f"the restore ended with exit code {code}: {report}"
         self.admin.client.leaders.clear()

@@ -33,6 +33,12 @@ class Plan:
     has_small_budgets: bool
     # The partitions of the source are on different sets of nodes, if there are more than three nodes.
     is_spread: bool
+    # A few rows exceed the size of a step, so windows are compressed and milliseconds are written in parts.
+    has_large_windows: bool
+
+    @property
+    def has_table(self) -> bool:
+        return any(VIEWS[name].has_lookup for name in self.views)
 
     def options(self) -> Options:
         shared = {name: getattr(self, name) for name in ("nodes", "partitions", "seconds", "faults", "log_keep_bytes")}
@@ -62,5 +68,6 @@ def draw_plan(seed: int, **fixed: object) -> Plan:
         has_retention=random.random() < 0.3,
         has_small_budgets=random.random() < 0.35,
         is_spread=random.random() < 0.7,
+        has_large_windows=random.random() < 0.25,
     )
     return replace(drawn, **fixed)

@@ -41,7 +41,7 @@ class DisorderedProducer(BufferingProducer):
                 chosen = random.choices(keys, k=random.choice([1, 2, 4]))
                 batch = self._add_batch(tp, [(key, draw_value(random, key)) for key in chosen])
                 batch.timestamp_ms -= batch.timestamp_ms % GRID_MS + random.choice(AGES_MS) + random.choice([0, 0, 1])
-                batch.step_ms = GRID_MS
+                batch.step_ms = 0 if self._model.has_bursts else GRID_MS
             queue.put_nowait(batch)
             await asyncio.sleep(random.uniform(0, 2 * INTERVAL_S))
         queue.put_nowait(None)

@@ -40,6 +40,8 @@ PAUSES_S = {"erase": 2.2, "revoke": 1.5, "replace": 1.8, "move": 2.0, "seal": 1.
 INTERVALS = {"gateway.materialized.runner": {"STEP_INTERVAL_S": 0.5, "POLL_S": 1.0, "RETRY_S_MIN": 0.1}}
 # A step then aims at about three rows, and takes at most two stragglers.
 SMALL_BUDGETS = {"gateway.materialized.step_planner": {"TARGET_BYTES": 250, "STRAGGLERS_MAX": 2}}
+LARGE_WINDOWS = {"gateway.materialized.step": {"STEP_BYTES_MAX": 150}}
+UPDATE_PAUSE_S = 0.5
 COMMIT_KILL_SHARE = 0.08
 RESTORED_S = 1.0
 LISTING = "SELECT name, state, error, missed_count FROM information_schema.materialized_views"
@@ -59,7 +61,7 @@ class MaterializedScenario(PhasedScenario):
         self._plan = plan
         self._folder = folder
         self._views = [VIEWS[name] for name in plan.views]
-        self._model = ViewModel(delay_ms=plan.delay_ms)
+        self._model = ViewModel(delay_ms=plan.delay_ms, has_bursts=plan.has_large_windows)
         self._recorder = LogRecorder(self.cluster.monitor, self._model)
         self._keys = Keys([(STREAM, index) for index in range(plan.partitions)])
         self._backups = tempfile.TemporaryDirectory(prefix="simulation-", dir=folder.parent)
@@ -79,6 +81,7 @@ class MaterializedScenario(PhasedScenario):
             self._backups,
             short_intervals(),
             patch_intervals(INTERVALS | (SMALL_BUDGETS if self._plan.has_small_budgets else {})),
+            patch_intervals(LARGE_WINDOWS if self._plan.has_large_windows else {}),
             simulated_blocking_calls(self.cluster.sockets),
             # A backup would otherwise fall back to the HTTP tunnel, which uses real threads.
             patch("timesplit.clients.kafka_tunnel._is_reachable", lambda *_: True),
@@ -156,6 +159,8 @@ class MaterializedScenario(PhasedScenario):
     async def _work(self) -> None:
         for name in (*self._plan.operations, "consume"):
             self._begin(name, Repeater(self._admin_client, getattr(self._operations, name), PAUSES_S[name]))
+        if self._plan.has_table:
+            self._begin("update", Repeater(self._admin_client, self._operations.update_table, UPDATE_PAUSE_S))
         nemesis = Nemesis(self.cluster, self.options)
         with self._kill_during_commits():
             await nemesis.run(self._plan.seconds)
@@ -231,7 +236,7 @@ class MaterializedScenario(PhasedScenario):
         for name, log in model.topics.items():
             log.events, log.steps = await operations.read_events(name), []
             log.restored_count = len(log.events)
-            if name != STREAM:
+            if name in VIEWS:
                 log.origin = await operations.fetch_position(log.topic_id)
                 self.world.problems += check_restore(model, VIEWS[name], originals, self.world.now)
         watermark_ms = await self._fetch_watermark_ms()

@@ -20,6 +20,17 @@ SPREAD = QUIET | {
     "log_keep_bytes": 1 << 20,
     "has_transactions": True,
 }
+FAILOVER = QUIET | {
+    "nodes": 3,
+    "partitions": 2,
+    "seconds": 3.0,
+    "backfill_s": 0.5,
+    "views": ("rated", "rated_sums"),
+    "operations": ("replace",),
+    "faults": {"kill": 2.0},
+    "query_s": 0.005,
+    "has_large_windows": True,
+}
 # The scenario, the fixed fields of its plan, and what must have happened in it.
 HISTORIES = {
     "spread source": (MaterializedScenario, SPREAD, ["histories with a spread source", "OR REPLACE", "stragglers"]),
@@ -43,3 +54,15 @@ def test_a_history_is_clean_and_its_operations_take_effect(name):
 @pytest.mark.parametrize("seed", [6, 8])
 def test_a_seed_gives_the_same_trace_again(seed):
     assert MaterializedScenario.simulate(seed).digest == MaterializedScenario.simulate(seed).digest
+
+
+@pytest.mark.evidence
+def test_lookups_replacements_and_large_windows_survive_failovers():
+    events = [
+        "rows with an updated lookup",
+        "rows with an added column",
+        "parts of a millisecond",
+        "compressed batches of steps",
+        "kill during the commit of a step",
+    ]
+    search_for_events(MaterializedScenario.simulate, events, **FAILOVER)

@@ -1,6 +1,8 @@
 """The materialized views of a history, each as SQL and as a brute-force computation. Pure.
 
-All topics have the attributes `w`, which stands for the key, and `n`. OR REPLACE raises the constant `least`.
+All topics have the attributes `w`, which stands for the key, and `n`. OR REPLACE raises the constant `least`. In some
+views it also adds that as the column `added`. A view with a lookup has the table's `n` as `rate`, and its replacement
+widens its own `n`.
 """
 
 from collections import Counter, defaultdict
@@ -12,6 +14,7 @@ from ..lifecycle.plan import STREAM
 
 FIRST_LEAST, REPLACED_LEAST = 100, 400
 WITHIN_MS = 700
+TABLE = "rates"
 
 
 class Row(NamedTuple):
@@ -19,6 +22,9 @@ class Row(NamedTuple):
     key: bytes | None
     w: str
     n: int
+    # 0 stands for null.
+    rate: int = 0
+    added: int = 0
 
 
 class View(NamedTuple):
@@ -27,12 +33,29 @@ class View(NamedTuple):
     source: str = STREAM
     width_ms: int = 1
     keeps_key: bool = True
+    has_lookup: bool = False
+    gains_column: bool = False
 
     @property
     def is_aggregated(self) -> bool:
         return self.kind in {"window", "pattern"}
 
+    def get_added(self, least: int) -> int:
+        return least if self.gains_column and least == REPLACED_LEAST else 0
+
     def format_query(self, least: int) -> str:
+        text = self._format_join(least) if self.has_lookup else self._format_plain(least)
+        return text.replace(" FROM", f", {least} AS added FROM") if self.get_added(least) else text
+
+    def _format_join(self, least: int) -> str:
+        n = "e.n::DOUBLE" if least == REPLACED_LEAST else "e.n"
+        rest = f'FROM {self.source} e LEFT JOIN "{TABLE}.__latest" t ON t.w = e.w WHERE e.n >= {least}'
+        if self.kind == "row":
+            return f"SELECT e._ts, e._key, e.w, t.n AS rate, {n} AS n {rest}"
+        window = f"time_bucket(INTERVAL {self.width_ms} milliseconds, e._ts)"
+        return f"SELECT {window} AS began, e.w, t.n AS rate, sum({n}) AS n {rest} GROUP BY 1, 2, 3"
+
+    def _format_plain(self, least: int) -> str:
         keys, rest = "_key, w" if self.keeps_key else "w", f"FROM {self.source} WHERE n >= {least}"
         window = f"time_bucket(INTERVAL {self.width_ms} milliseconds, _ts)"
         return {
@@ -46,8 +69,9 @@ class View(NamedTuple):
         }[self.kind]
 
     def compute(self, events: Iterable[Row], least: int) -> Counter[Row]:
-        """Return the result of the whole query. The events must be sorted by time, partition and offset."""
-        events = [one if self.keeps_key else one._replace(key=None) for one in events]
+        """Return the result without `rate`. The events must be sorted by time, partition and offset."""
+        added = self.get_added(least)
+        events = [one._replace(key=one.key if self.keeps_key else None, added=added) for one in events]
         if self.kind == "pattern":
             return Counter(
                 b._replace(n=a.n + b.n)
@@ -60,7 +84,7 @@ class View(NamedTuple):
         sums = defaultdict(int)
         for one in events:
             sums[self.round_down(one.time_ms), one.key, one.w] += one.n
-        return Counter(Row(*group, total) for group, total in sums.items())
+        return Counter(Row(*group, total, added=added) for group, total in sums.items())
 
     def round_down(self, time_ms: int) -> int:
         return time_ms - time_ms % self.width_ms
@@ -71,8 +95,10 @@ VIEWS = {
     for one in (
         # The store computes the first one without DuckDB.
         View("sums", "window", width_ms=500, keeps_key=False),
-        View("keyed_sums", "window", width_ms=250),
-        View("filtered", "row"),
+        View("keyed_sums", "window", width_ms=250, gains_column=True),
+        View("filtered", "row", gains_column=True),
+        View("rated", "row", has_lookup=True, gains_column=True),
+        View("rated_sums", "window", width_ms=500, keeps_key=False, has_lookup=True),
         View("originals", "deduplication"),
         View("pairs", "pattern", keeps_key=False),
         View("sums_of_sums", "window", "keyed_sums", 1_000),
