@@ -75,6 +75,7 @@ ELSEWHERE = {
     "backup --forget": "timesplit/backups/test_forget.py",
     "cep backfill --since --until --include-late --to": "cep/runtime/test_backfill.py",
     "cep verify": "cep/runtime/test_verify.py",
+    "topics alter --config idle.advance.ms": "cep/runtime/test_late_events.py",
     "cluster drain": "manual/repairs/test_cluster.py",
     "cluster unregister": "manual/repairs/test_cluster.py",
     "recover --accept-data-loss": "manual/repairs/test_single_node.py",
