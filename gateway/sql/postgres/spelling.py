@@ -14,7 +14,7 @@ _MISREAD: Final = re.compile(
     | \b(?P<time>timestamp|time) \s*+ (?P<digits>\(\s*+\d\s*+\)) (?:\s*+with(?:out|(?P<zone>)) \s++time\s++zone\b)?
     | (?P<cast>::|\bas\b(?=\s++\w++\s*+[()])) \s*+ n?char(?:acter)?\b (?!\s*+varying) (?P<size>\s*+\()?"""
 )
-_ESCAPE: Final = re.compile(r"(?:\\u[0-9a-fA-F]{4}|\\U[0-9a-fA-F]{8})++|\\.")
+_ESCAPE: Final = re.compile(r"(?>\\u[0-9a-fA-F]{4}|\\U[0-9a-fA-F]{8})++|\\.")
 
 
 def respell(text: str) -> str:

@@ -15,7 +15,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from ..bindings import Column
 from ..bound_plan import VALUE_TYPES
@@ -225,7 +225,7 @@ class ExpressionTypes:
 
 def _name_value_type(value: object) -> str:
     if isinstance(value, list):
-        kind = min({*map(_name_value_type, value)} - {"NULL"}, default="UNKNOWN")  # pyright: ignore[reportUnknownArgumentType]
+        kind = min({*map(_name_value_type, cast("list[object]", value))} - {"NULL"}, default="UNKNOWN")
         return f"{_STAND_INS.get(kind, kind)}[]"
     if isinstance(value, int) and value.bit_length() > 31:
         return "BIGINT"

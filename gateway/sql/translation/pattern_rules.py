@@ -23,7 +23,7 @@ _ESCAPE: Final = r"\\(?:x[0-9a-fA-F]++|u[0-9a-fA-F]{4}|.)"
 _TOKEN: Final = re.compile(rf"(?s){_ESCAPE}|(\[\^?+)(\]?+(?>\[:\w+:\]|\\.|[^]])*+\]?)|\(\?(?!:|i\)).")
 _MEMBER: Final = re.compile(rf"(?s){_ESCAPE}|\[:\w+:\]|\[[.=]|\[:[<>]|[()|]")
 _UNSUPPORTED: Final = re.compile(r"\\[yYmMW1-9]|\(\?.|\[[.=]|\[:[<>]")
-_FLAT_GROUP: Final = re.compile(r"(^\(\?i\)|^|\((?:\?:)?+)([^()]*+)(?=\)|$)")
+_FLAT_GROUP: Final = re.compile(r"(^\(\?i\)|^|\((?>\?:)?+)([^()]*+)(?=\)|$)")
 _WORDS: Final = re.compile(r"\^?\(?[\w |]*\)?\$?")
 _COMPUTED: Final = guard(
     r"regexp_matches($2, '\\[wWbB]|\[[:.=]|\(\?[^:i]')",
