@@ -107,7 +107,8 @@ def encode_metadata(state: CommitMetadata) -> str:
         )
     layout = state.layout
     needs_layout = layout is not None and (
-        any(one.emitted != state.emitted for one in layout.outputs) or any("#" in one for one in layout.suffixes)
+        any(one.emitted != state.emitted or one.includes_late for one in layout.outputs)
+        or any("#" in one for one in layout.suffixes)
     )
     if needs_layout:
         state = msgspec.structs.replace(state, plans=state.plans + CHANGED_SUFFIX)

@@ -76,6 +76,12 @@ def read_layout(state: CommitMetadata, outputs: Sequence[Output], key: str | Non
     if state.layout is not None:
         return state.layout
     unknown = OutputRecord(ANY_SINK, "", since=state.since, emitted=state.emitted, last=None)
+    # Such a commit had no `include_late`, and so none of the operators that the option copies.
+    plain = {one.name: one for one in list_operators(node for node, _ in outputs) if not one.includes_late}
+    outputs = [
+        (plain.setdefault(node.name, replace(node, includes_late=False)) if node.includes_late else node, sink)
+        for node, sink in outputs
+    ]
     if (found := _find_subset(tuple(outputs), key, state.plans)) is None:
         return Layout([unknown], key=key)
     records = [msgspec.structs.replace(unknown, sink=sink, shape=hash_shape(node)) for node, sink in found]

@@ -7,7 +7,8 @@ from functools import partial
 from ..model.events import NEVER_MS, Batch, Event, LateRow, Row, sort_by_due_time
 from ..operators.late_updates import RevisedWindows
 from ..operators.operator import Operator
-from .graph import Graph, StreamNode, list_table_joins
+from .attribute_usage import find_key_streams
+from .graph import Graph, StreamNode, is_source_stream, list_table_joins
 from .ordered_merge import OrderedMerge
 from .readers import ReadResult
 from .semantics import Semantics
@@ -39,7 +40,9 @@ class Pipeline:
         `ranges_ms` has each output's own `since_ms` and `emitted_ms`, which differ after an app has changed.
         """
         self.since_ms = since_ms
-        self.needs_due_times = any(node.includes_late for node in outputs) or bool(list_table_joins(outputs))
+        users = [one for one in outputs if one.includes_late] + [one.inputs[1] for one in list_table_joins(outputs)]
+        # Only the inputs whose late events can take effect keep them in memory until they are due.
+        self.deferring = {n for one in users if is_source_stream(one) for n in find_key_streams(one, len(inputs))}
         self._merge = OrderedMerge(inputs)
         self._outputs = outputs
         self._inspect = inspect
@@ -90,7 +93,7 @@ class Pipeline:
     def feed(self, stream: int, arrived: ReadResult) -> None:
         self._merge.push(arrived.events)
         self._merge.push_late(arrived.late)
-        if self.needs_due_times:
+        if stream in self.deferring:
             self._merge.push_deferred(arrived.deferred)
         self._merge.advance_watermark(stream, arrived.watermark_ms)
 

@@ -128,7 +128,7 @@ class TableJoin:
     def _put(self, due_ms: int, event: Event, group: Group) -> None:
         key = None if event.key is None else decode_key(event.key) if self._decodes_keys else to_key_text(event.key)
         at_ms, times = event[0], self._times
-        if at_ms < min(due_ms, times.known_from_ms):
+        if due_ms != at_ms < times.known_from_ms:  # The late events of the oldest retained tick are due at once.
             return
         is_latest = key is None or times.advance((key,), at_ms)
         if self._is_by_key:

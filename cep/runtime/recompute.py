@@ -163,7 +163,8 @@ class HistoryReplay:
             for view, records in (await reader.poll(wanted)).items():
                 stream = views.index(view)
                 origins = list_origins(records) if inputs.late else ()
-                found[stream] = await self._decode(inputs, stream, records, origins, defers=pipeline.needs_due_times)
+                defers = stream in pipeline.deferring
+                found[stream] = await self._decode(inputs, stream, records, origins, defers=defers)
         if not found:
             return {slowest: ReadResult((), (), last_ms)}
         return {number: one._replace(watermark_ms=min(last_ms, one.watermark_ms)) for number, one in found.items()}

@@ -9,11 +9,13 @@ import pytest
 import cep
 from cep.engine.app_warnings import AppWarnings
 from cep.engine.columns import LATE_HEADER, Columns
+from cep.engine.commit_metadata import CommitMetadata
+from cep.engine.layouts import hash_plan, read_layout, wire_outputs
 from cep.engine.pipeline import Pipeline
-from cep.engine.readers import ResumePosition, ViewReader
+from cep.engine.readers import ReadResult, ResumePosition, ViewReader
 from cep.engine.records import TickMessage, ViewEnds
 from cep.engine.semantics import Semantics
-from cep.model.events import NEVER_MS
+from cep.model.events import NEVER_MS, Event
 from cep.operators import update_times
 from cep.runtime.runner import get_merge_outputs
 from store.model.events import Record
@@ -105,3 +107,42 @@ def test_include_late_is_rejected_where_it_cannot_work():
         cep.merge(app(), "t").running(n=cep.count()).filter(X > 1).to("out", include_late=True)
     with pytest.raises(cep.PlanError, match="committed"):
         cep.merge(app(), "t", watermarks="guessed").rows(include_late=True)
+
+
+def make_join(from_ms):
+    both = cep.merge(one := app(), "events", "table")
+    both.only("events").group_by("g").table_join(both.only("table")).to("out")
+    semantics = Semantics({}, AppWarnings([].append), is_corrected=True, updates_from_ms=from_ms)
+    nodes = [node for node, _ in get_merge_outputs(one)[0].outputs]
+    return Pipeline([0, 1], nodes, complete_ms=[NEVER_MS] * 2, emitted_ms=NEVER_MS, semantics=semantics)
+
+
+@pytest.mark.parametrize(("stream", "count"), [(0, 0), (1, 1)])
+def test_a_join_buffers_only_the_late_events_of_its_table(stream, count):
+    pipeline, late = make_join(NEVER_MS), Event(5, stream, 0, 0, {"g": "a"}, b"a")
+    pipeline.feed(stream, ReadResult((), [late], 20, [(11, late)]))
+    assert pipeline.waiting_count == count
+
+
+@pytest.mark.parametrize(("from_ms", "x"), [(5, 1), (6, None)])
+def test_the_committed_position_also_holds_for_the_oldest_retained_tick(from_ms, x):
+    pipeline, reader = make_join(from_ms), ViewReader(1, ResumePosition({}, tick=7))
+    reader.add_ticks([TickMessage(8, 20, ViewEnds(1, [], 0))])
+    reader.add_records(Columns.of(0, [Record(0, 5, b"a", b'{"x": 1}', [(LATE_HEADER, b"1")])]))
+    pipeline.feed(1, reader.drain())
+    pipeline.feed(0, ReadResult([Event(15, 0, 0, 0, {"g": "a"})], (), 20))
+    assert [row.values.get("x_right") for row in pipeline.step()[1][0]] == [x]
+
+
+def test_adding_include_late_to_a_commit_without_a_layout_keeps_the_begin_of_each_operator():
+    def list_outputs(**options):
+        high = cep.merge(one := app(), "t").filter(X > 1)
+        high.to("alerts", **options)
+        high.running(n=cep.count()).to("counts")
+        return get_merge_outputs(one)[0].outputs
+
+    state = CommitMetadata(1, 10, 10, 30, hash_plan(list_outputs(), None), [11, 22])
+    layout = read_layout(state, outputs := list_outputs(include_late=True), None)
+    assert not any(one.includes_late for one in layout.outputs)
+    pairs = [(node, record) for (node, _), record in zip(outputs, layout.outputs, strict=True)]
+    assert wire_outputs(pairs, layout, state.begins).begins_ms == [11, 11, 22]
