@@ -228,7 +228,7 @@ groups:
           description: Read the reason in the console or in the worker's log. Restart a worker that hangs.
           manual: docs/cep/deployment.md#slow-and-stalled-apps
       - alert: TimesplitLateEvents
-        # The counter moves with the leader, and climbs back to its value after a restart, so increase() does not fit.
+        # The counter moves between instances with the leader, so increase() does not fit.
         expr: >-
           max by (job, topic) (timesplit_late_events_total)
           - max by (job, topic) (max_over_time(timesplit_late_events_total[1h] offset 15m))

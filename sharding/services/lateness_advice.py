@@ -7,11 +7,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from store.inspection.fix_commands import topics_command
+from store.model.events import TIMESTAMP_MS_MAX
 from store.model.timestamps import format_timestamp_ms
 
 from ..api.lateness import LatenessReport
 from ..api.topics import Topic
 from ..shards.watermark_rules import TickRule
+from .watermark_reasons import quote_id
 
 MARGIN: Final = 1.2
 DELAY_MS_MAX: Final = 86_400_000
@@ -26,6 +28,8 @@ def add_advice(
     if not report.late_count or report.since is None:
         return report
     rule, suggested_ms, sentences = TickRule.from_configs(topic.configs), None, [_summarize(report, report.since)]
+    if topic.is_materialized or rule.lateness_ms == TIMESTAMP_MS_MAX:  # A mirror or a restore copies its ticks.
+        return replace(report, advice=f"{sentences[0]} This topic's own events do not set its watermark.")
     allowed_count = round((1 - target) * report.event_count, 6)
     tails = zip(report.buckets[::-1], accumulate(one.count for one in report.buckets[::-1]), strict=True)
     bucket = next((one for one, count in tails if count > allowed_count), None)
@@ -63,7 +67,7 @@ def _summarize(report: LatenessReport, since_ms: int) -> str:
     return (
         f"{'About ' if report.is_sampled else ''}{report.late_count:,} of {report.event_count:,} events"
         f" ({100 * report.late_count / report.event_count:.2f} %) since {format_timestamp_ms(since_ms // 1000 * 1000)}"
-        f" arrived late{f', mostly from client {main.client_id!r}' if main else ''}."
+        f" arrived late{f', mostly from client {quote_id(main.client_id)}' if main else ''}."
         f"{' Not all nodes have reported their events.' if report.is_partial else ''}"
     )
 

@@ -41,6 +41,11 @@ async def explain_watermark(node: NodeApi, name: str, found: WatermarkDescriptio
     return _explain_progress(name, rule, found, max(ends_ms, default=None))
 
 
+def quote_id(name: str | None) -> str:
+    """Quote a name that a client chose. It keeps no backticks, which mark a recommended command."""
+    return repr(name).replace("`", r"\x60")
+
+
 async def _read_watermark(stream: StreamApi) -> WatermarkDescription:
     try:
         # Unlike the call below, this does not make an unread stream tick more often.
@@ -66,14 +71,15 @@ def _explain_settings(topic: Topic, rule: TickRule) -> str | None:
 
 def _find_hold(found: WatermarkDescription) -> str | None:
     if (txn := found.transaction) is not None:
-        return f"the open transaction {txn.transactional_id!r} in partition {txn.partition}"
+        return f"the open transaction {quote_id(txn.transactional_id)} in partition {txn.partition}"
     if (recovery := found.recovery) is not None:
         return f"producers to reconnect after an outage ({recovery.cause}), as recovery.ms allows"
     if found.source is not None:
-        return f"the edge source {found.source!r}. Restore its link, or retire it"
+        return f"the edge source {quote_id(found.source)}. Restore its link, or retire it"
     if found.is_leased:
         return "a load, which holds a lease on it"
-    return found.aborted and f"a retry of the aborted transaction {found.aborted.transactional_id!r}, for idle.ms"
+    txn = found.aborted
+    return txn and f"a retry of the aborted transaction {quote_id(txn.transactional_id)}, for idle.ms"
 
 
 def _explain_partition(name: str, rule: TickRule, end: PartitionEnd) -> str:
@@ -82,7 +88,7 @@ def _explain_partition(name: str, rule: TickRule, end: PartitionEnd) -> str:
     return (
         f"The watermark of {name} stays lateness.ms={rule.lateness_ms} behind its slowest partition, {end.partition},"
         f" whose newest event has the time {format_timestamp_ms(end.last_ms)}"
-        f"{f' and is from client {end.client_id!r}' if end.client_id else ''}."
+        f"{f' and is from client {quote_id(end.client_id)}' if end.client_id else ''}."
     )
 
 

@@ -226,6 +226,8 @@ class LocalTopic:
         self.copied_ticks: list[Tick] = []
         # The highest timestamp when the progress of remote shards was last read.
         self.remote_newest_ms = TIMESTAMP_MS_MIN
+        # The tick up to which metrics may already have counted late events.
+        self.reported_tick = 0
 
     def open_prefix_cache(self, version: object) -> PrefixCache:
         if self.prefix_cache is None or self.prefix_cache.version != version:

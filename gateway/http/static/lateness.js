@@ -8,7 +8,8 @@ import { DAY, HOUR, MINUTE, SECOND } from "./time.js";
 const REFRESH_MS = 10_000, LEAST_MS = 80, TOP = 36, BASE = 126, SIDE = 44, LABEL_WIDTH = 48;
 const TICKS_MS = [100, SECOND, 3 * SECOND, 10 * SECOND, 30 * SECOND, MINUTE, 3 * MINUTE, 10 * MINUTE, HOUR, 6 * HOUR, DAY, 30 * DAY, 365 * DAY, 3650 * DAY];
 
-function renderHistogram({ buckets, lateness_ms: current, suggested_lateness_ms: suggested }, width) {
+function renderHistogram({ buckets, lateness_ms: setting, suggested_lateness_ms: suggested }, width) {
+  const current = Number.isSafeInteger(setting) ? setting : null; // A mirror has the maximum.
   const log = (ms) => Math.log(Math.max(ms, LEAST_MS)), highest = Math.max(1, ...buckets.map((one) => one.count));
   const first = log(Math.min(current, buckets[0].from_ms)) - 0.3, last = log(Math.max(current, suggested, buckets.at(-1).to_ms)) + 0.3;
   const toX = (ms) => SIDE + (log(ms) - first) / (last - first) * (width - 1.5 * SIDE);
@@ -21,7 +22,7 @@ function renderHistogram({ buckets, lateness_ms: current, suggested_lateness_ms:
       const height = Math.max(2, count / highest * (BASE - TOP));
       return makeSvg("rect", { x: toX(from), width: Math.max(1, toX(to) - toX(from) - 1), y: BASE - height, height }, makeSvg("title", {}, `${formatDuration(from)} to ${formatDuration(to)}: ${pluralize(count, "late event")}`));
     }),
-    ticks.map((ms) => label(toX(ms), BASE + 16, "middle", formatDuration(ms))), mark(current, 12, "lateness.ms"), suggested !== null && mark(suggested, 27, "suggested"));
+    ticks.map((ms) => label(toX(ms), BASE + 16, "middle", formatDuration(ms))), current !== null && mark(current, 12, "lateness.ms"), suggested !== null && mark(suggested, 27, "suggested"));
 }
 
 export class LatenessPanel {

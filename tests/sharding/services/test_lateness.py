@@ -4,8 +4,10 @@ import re
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
-from sharding.errors import InvalidTimestampError
+from sharding.api.lateness import LateClient
+from sharding.errors import InvalidTimestampError, NotLeaderError
 from sharding.services.lateness_advice import add_advice
 from sharding.services.watermark_reasons import explain_watermark
 from sharding.shards import delay_recorder
@@ -56,7 +58,7 @@ async def test_the_histogram_has_each_late_event_and_the_advice_covers_the_quant
     async with time_node(tmp_path, FakeClock()) as one:
         topic = await start(one, idle_advance_ms="3000")
         await send(one, delays_ms)
-        await one.until(lambda: read_metrics(one.node)["late_events"] == count // 10 + 1, step_ms=100)
+        await one.until(lambda: read_metrics(one.node).get("late_events") == count // 10 + 1, step_ms=100)
         found = await describe(one.node)
         assert (found.event_count, found.late_count, found.is_sampled) == (count + 2, count // 10 + 1, False)
         for bucket in found.buckets:
@@ -148,3 +150,29 @@ async def test_every_node_reports_the_whole_of_a_spread_stream(tmp_path):
             found = await describe(node)
             assert (found.event_count, found.late_count, found.is_partial) == (15, 10, False)
             assert "slowest partition, 0" in await explain_watermark(node, "t")
+
+
+@pytest.mark.parametrize("was_scraped", [False, True])
+async def test_the_counter_does_not_fall_while_the_index_is_rebuilt(tmp_path, was_scraped):
+    async with time_node(tmp_path, FakeClock()) as one:
+        topic = await start(one)
+        await send(one, [9_000])
+        await one.settle(topic)
+        assert not was_scraped or read_metrics(one.node)["late_events"] == 1
+        indexes, local = one.services.indexes, one.services.topics.by_id[topic.topic_id.bytes]
+        indexes.drop(local, NotLeaderError())
+        assert "late_events" not in read_metrics(one.node)
+        indexes.follow(local)
+        assert read_metrics(one.node).get("late_events", 1) == 1
+        await one.until(lambda: read_metrics(one.node).get("late_events") == 1)
+
+
+async def test_neither_a_mirror_nor_a_client_id_leads_to_a_command(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as one:
+        await start(one)
+        await send(one, [9_000])
+        mirror = await one.create("mirror", lateness_ms=str(2**63 - 1))
+        found = replace(await describe(one.node), idle_late_count=1, clients=[LateClient("`hostname`\n", 1)])
+        advice = add_advice(found, mirror, 0.99, now_ms=one.clock.now_ms(), capacity_count=0).advice
+        assert "hostname" in advice
+        assert not re.search(r"[`\n]|\.ms", advice)
