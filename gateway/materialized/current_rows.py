@@ -42,7 +42,7 @@ from .range_sets import cover_windows, intersect_ranges, merge_ranges, round_up,
 from .rows import ConvertedRows, convert_rows
 from .source_reader import SourceReader, covers_offsets
 from .step import INLINE_BYTES_MAX
-from .step_planner import CLUSTERS_MAX, find_usable_range
+from .step_planner import CLUSTERS_MAX, find_usable_range, mark_incomplete
 from .step_sql import compute_checksum, format_range_query, format_straggler_query, read_zone
 
 COMPUTED_BYTES_MAX: Final = 128 << 20
@@ -96,7 +96,7 @@ class _Computation:
             raise StaleSnapshotError("The materialized view or its source has changed.")
         found = [*list_view_warnings(view.name, self._position, self._span), *self._warnings]
         warnings = [*{one.message: one for one in found if one.affects_result and one.cause != EXPIRED}.values()]
-        replaced += _since(status.position.complete_before_ms)
+        replaced += _since(status.position.complete_before_ms + (is_blocked and bool(status.position.partial_offsets)))
         return Overlay(view, status.end_offset, replaced, computed, late, warnings)
 
     async def _is_blocked(self, position: ViewPosition) -> bool:
@@ -123,13 +123,17 @@ class _Computation:
             below = self._below[definition.source] = await inner.run()
             upstream, stale, late = inner._position, below.replaced, below.late
             self._warnings += below.warnings or ()
+            position = mark_incomplete(position, self._query, upstream.incomplete)
+            if upstream.is_restored or upstream.resumed_offsets:
+                position = replace(position, is_restored=True)
         usable = (find_usable_range(self._query, ms, expired_ms, upstream) for ms in _since(TIMESTAMP_MS_MIN)[0])
         whole = merge_ranges((one.first_ms, one.end_ms) for one in usable)
         unwritten = intersect_ranges(self._wanted, _since(round_up(grid, position.complete_before_ms)))
         await self._add_ranges(intersect_ranges(unwritten, whole) if self._is_window else unwritten)
         lost = subtract_ranges(unwritten, whole) if position.has_started or expired_ms > definition.expired_ms else ()
         if self._is_window and (position.is_restored or position.resumed_offsets):
-            lost = unwritten  # No step has found yet where the events that a restore lost end.
+            # No step has found yet where the lost events end. Unlike a gap, these rows serve the next view.
+            position = replace(position, incomplete=_extend(position.incomplete, 1, unwritten))
         self._position = replace(position, gaps=_extend(position.gaps, 1, lost))
         # For the kind WINDOW, the reader only notes the times of stragglers, however many there are.
         reader = SourceReader(source, replace(self._query, kind=QueryKind.WINDOW))
@@ -159,7 +163,9 @@ class _Computation:
         stale, late = intersect_ranges(stale, written), intersect_ranges(late, written)
         deleted_count = reader.deleted_count
         undeleted_ms = position.deleted_before_ms if position.deleted_count == deleted_count else end_ms
-        intact = intersect_ranges(whole, _since(round_up(query.grid, max(bound_ms, undeleted_ms, kept_ms + 1))))
+        intact = intersect_ranges(whole, _since(round_up(query.grid, max(bound_ms, kept_ms + 1))))
+        if doubtful := subtract_ranges(intersect_ranges(stale, intact), _since(round_up(query.grid, undeleted_ms))):
+            intact = subtract_ranges(intact, intersect_ranges(doubtful, await reader.find_deleted(doubtful)))
         await self._add_ranges(replaced := intersect_ranges(stale, intact))
         allowed = _since(bound_ms) if query.kind is QueryKind.ROW else intersect_ranges(whole, _since(bound_ms))
         allowed = subtract_ranges(allowed, stale)

@@ -32,7 +32,7 @@ from .analyzer import check_form
 from .definitions import choose_dialect
 from .lookups import list_notices
 from .pattern_rules import format_as_select
-from .pins import pin_names
+from .pins import list_pins, pin_names
 
 HISTORY: Final = "history.retention.ms"
 UNDO_S_MAX: Final = 10.0
@@ -135,7 +135,7 @@ class FieldDeclarations:
 
     def _iter_blocked(self, before: Topic, after: Topic) -> Iterator[str]:
         for name, one in self._node.materialized.list_definitions().items():
-            for topic, pins in ((one.source, one.pins), *((table.name, table.pins) for table in one.lookups)):
+            for topic, pins in list_pins(one).items():
                 is_lost = topic == one.source and not configs.has_events(after.configs)
                 if topic == before.name and (is_lost or pin_names(before, pins) == pins != pin_names(after, pins)):
                     yield name
@@ -164,7 +164,8 @@ class FieldDeclarations:
         await self._node.topic_admin.set_topic_configs(before.name, changes, expected=expected)
 
     async def list_notices(self, definition: ViewDefinition) -> list[TopicWarning]:
-        return [*self._iter_changes(), *await list_notices(self._node, definition)]
+        """Call this before `apply`, because it can fail."""
+        return [*self._iter_changes(), *await list_notices(self.preview, definition)]
 
     def _iter_changes(self) -> Iterator[TopicWarning]:
         for name, (before, after, declared) in self._changes.items():

@@ -39,6 +39,18 @@ async def define_lookup(node: NodeApi, name: str, names: Iterable[str]) -> Looku
     return Lookup(name, topic.topic_id.bytes, pin_names(topic, names), await _fetch_first_offsets(node, topic))
 
 
+async def carry_floors(node: NodeApi, view: Topic, definition: ViewDefinition) -> tuple[Lookup, ...]:
+    """Return the lookups for a next version that blocks on exactly the lost keys on which this one does."""
+    position = (await node.materialized.fetch_status(view.topic_id.bytes)).position
+    pairs = zip(definition.lookups, _get_floors(definition, position), strict=True)
+    return tuple(replace(one, first_offsets=floors) for one, floors in pairs)
+
+
+def _get_floors(definition: ViewDefinition, position: ViewPosition) -> tuple[tuple[int, ...], ...]:
+    is_known = position.lookup_version == definition.version
+    return position.lookup_floors if is_known else tuple(one.first_offsets for one in definition.lookups)
+
+
 async def list_notices(node: NodeApi, definition: ViewDefinition) -> list[TopicWarning]:
     """Report the lookup tables whose rows can expire, or may have expired."""
     notices: list[TopicWarning] = []
@@ -91,8 +103,7 @@ class LookupGuard:
         self._definition = definition
         self._names = [one.name for one in definition.lookups]
         self._marks = [*filter(None, map(node.streams.admission.find_mark, self._names))]
-        is_known = position.lookup_version == definition.version
-        self._floors = position.lookup_floors if is_known else tuple(one.first_offsets for one in definition.lookups)
+        self._floors = _get_floors(definition, position)
 
     async def check(self) -> None:
         """Raises: BlockedError, StaleSnapshotError, and OffsetNotAvailableError during a restore."""

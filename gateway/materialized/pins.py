@@ -17,6 +17,11 @@ def pin_names(source: Topic, names: Iterable[str]) -> dict[str, str]:
     return {name: _describe(source, stored.get(name, "")) for name in sorted({*map(fold_name, names)})}
 
 
+def list_pins(definition: ViewDefinition) -> dict[str, dict[str, str]]:
+    """Return the pins of the source and of each lookup table."""
+    return {definition.source: definition.pins} | {one.name: one.pins for one in definition.lookups}
+
+
 def _describe(source: Topic, column: str) -> str:
     if (schema := source.schema) is None or column not in schema.attributes:
         return ""

@@ -28,7 +28,8 @@ from ..sql.quoting import quote_name
 from ..sql.service import SqlService
 from ..sql.tables import list_columns
 from .definitions import build_definition
-from .pins import find_source_change, pin_names
+from .lookups import carry_floors
+from .pins import list_pins, pin_names
 from .time_grids import compute_longest_ms, consists_of
 
 FORMER_SOURCES_MAX: Final = 256
@@ -80,10 +81,10 @@ async def plan_replacement(
         raise InvalidQueryError(f"A change of columns needs data format {ZONE_MIN_FORMAT}. Upgrade all nodes first.")
     text = schema_configs(schema)["schema"]
     changed = dataclasses.replace(view, schema=parse_topic_schema({**view.configs, "schema": text}))
-    for pins in (one.pins for one in node.materialized.list_definitions().values() if one.source == view.name):
+    for pins in (list_pins(one).get(view.name, {}) for one in node.materialized.list_definitions().values()):
         for name in (name for name, pin in pin_names(changed, pins).items() if pin and not pins[name]):
             raise InvalidQueryError(
-                f"The new column {name!r} would hide an alias in a materialized view that builds on {view.name!r}."
+                f"The new column {name!r} would hide a name in a materialized view that reads {view.name!r}."
                 " Choose another name with AS."
             )
     kinds = schema.attributes
@@ -100,6 +101,7 @@ async def apply_replacement(node: NodeApi, sql: SqlService, replacement: Replace
     store = partial(node.materialized.replace, view.topic_id.bytes)
     with anyio.CancelScope(shield=True):
         if widened and not before.suspension:
+            before = replace(before, lookups=await carry_floors(node, view, before))
             # The former query could otherwise write a value that the check has not seen.
             await store(replace(before, version=after.version, suspension=_WIDENING))
             after = replace(after, version=after.version + 1)
@@ -112,13 +114,13 @@ async def apply_replacement(node: NodeApi, sql: SqlService, replacement: Replace
 
 
 async def widen_dependents(node: NodeApi, sql: SqlService, former: Topic, requester: Requester | None) -> None:
-    """Replace the materialized views that a change of their source has blocked. On an error, they stay blocked."""
+    """Replace the materialized views that only a change of `former` blocks. On an error, they stay blocked."""
     for name, before in node.materialized.list_definitions().items():
-        if before.source_id != former.topic_id.bytes or before.suspension or find_source_change(before, former):
+        if (own := (pinned := list_pins(before)).get(former.name)) is None or before.suspension:
             continue
         with suppress(StoreError, ShardingError):
-            # A new version would also accept the keys that a lookup table has lost, which only the user may do.
-            if before.lookups or not find_source_change(before, node.topics.get(former.name)):
+            changed = [topic for topic, pins in pinned.items() if pin_names(node.topics.get(topic), pins) != pins]
+            if changed != [former.name] or pin_names(former, own) != own:
                 continue
             for operation in (Operation.ALTER, Operation.WRITE):
                 if requester is not None:
@@ -126,7 +128,11 @@ async def widen_dependents(node: NodeApi, sql: SqlService, former: Topic, reques
             view, zone = node.topics.get(name), re.match(f"{ZONE_PREFIX}(.+)", before.query.template)
             dialect = zone and PostgresDialect("", {"TimeZone": zone[1]})
             after, schema = await build_definition(node, sql, before.text, requester, dialect)
-            after = replace(before, query=after.query, pins=after.pins)
+            if after.topics != before.topics:
+                continue
+            # Only the user may accept a recreated topic, or the keys that a lookup table has lost.
+            lookups = [replace(one, pins=list_pins(after)[one.name]) for one in await carry_floors(node, view, before)]
+            after = replace(before, query=after.query, pins=after.pins, lookups=tuple(lookups))
             await apply_replacement(node, sql, await plan_replacement(node, sql, view, before, (after, schema)))
             await widen_dependents(node, sql, view, requester)
 

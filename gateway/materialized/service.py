@@ -90,9 +90,10 @@ class MaterializedViews:
             )
             with suppress(TopicExistsError):
                 await self._node.topic_admin.create_topic(request, is_dry_run=True)
+                notices = await fields.list_notices(definition)
                 async with fields.apply():
                     await self._node.topic_admin.create_topic(request)
-                return await fields.list_notices(definition)
+                return notices
         if not self._node.topics.get(name).is_materialized:
             raise TopicExistsError(f"Topic {name!r} already exists, and is not a materialized view.")
         if not statement.may_exist:
@@ -124,12 +125,13 @@ class MaterializedViews:
             )
         definition, schema, fields = await self._define(view.name, statement, requester, dialect, before.delay_ms)
         replacement = await plan_replacement(self._node, self._sql, view, before, (definition, schema))
+        notices = await fields.list_notices(definition)
         async with fields.apply():
             await apply_replacement(self._node, self._sql, replacement)
         await widen_dependents(self._node, self._sql, view, requester)
         if changes:
             await admin.set_topic_configs(view.name, changes)
-        return await fields.list_notices(definition)
+        return notices
 
     async def _define(
         self,

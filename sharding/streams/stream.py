@@ -198,6 +198,11 @@ class TopicStream:
                 pin.share().release,
                 found.view.deleted_ends,
                 found.view.prefix if consistency.level is ConsistencyLevel.LINEARIZABLE else None,
+                lambda: [
+                    one.span
+                    for one in (*found.view.historic, *self._local.history.lost.values())
+                    if one.manifest.is_below(found.view.deleted_ends)
+                ],
             )
 
     def _narrow_span(self, span: TimeRange, conditions: Sequence[Filter]) -> TimeRange:

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from gateway.flight.client_profile import ClientProfile
 from gateway.flight.commands import FlightSql
@@ -298,3 +299,70 @@ async def test_flight_sql_lists_it_except_for_a_pattern(tmp_path):
         assert [batch["table_name"].to_pylist() async for batch in found.batches] == [["v.__current"]]
         with pytest.raises(InvalidQueryError, match="MATCH_RECOGNIZE"):
             await read(one, "p")
+
+
+@pytest.mark.parametrize("is_sealed", [False, True])
+async def test_a_deletion_leaves_the_other_windows_current(tmp_path, is_sealed):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        if is_sealed:
+            await seal(one)
+        await one.node.partitions.get(one.node.topics.get("t"), 0).raise_log_start(1)
+        await one.write((200, 16), (1_200, 32))
+        for _ in range(2):
+            assert await read(one) == [(0, 1), (1_000, 34), (2_000, 4), (3_000, 8)]
+            assert "missed" in dict(await one.list_problems(f"FROM {CURRENT}"))
+            assert await one.list_problems(f"FROM {CURRENT} WHERE began >= '2023-11-14 00:00:01Z'") == []
+            await one.catch_up()
+
+
+async def change_position(one, **changes):
+    writer = one.node.materialized.open_step(one.node.topics.get("v").topic_id.bytes, one.make_context().definition)
+    await writer.commit((), replace(writer.position, **changes))
+
+
+@pytest.mark.parametrize("query", [SUMS, ROWS])
+async def test_open_windows_above_a_restored_view_are_marked(tmp_path, query):
+    async with view_node(tmp_path) as one:
+        await fill(one, query)
+        await one.define("SELECT date_trunc('second', _ts) AS second, sum(n) AS n FROM v GROUP BY 1", "w")
+        await one.catch_up("w")
+        await change_position(one, is_restored=True)
+        await one.write((5_100, 16))
+        for _ in range(2):
+            assert await read(one, "w") == [(0, 1), (1_000, 2), (2_000, 4), (3_000, 8), (5_000, 16)]
+            for bound, problems in (("> '2023-11-14 00:00:04Z'", ["skipped"]), ("< '2023-11-14 00:00:03Z'", [])):
+                assert [*dict(await one.list_problems(f'FROM "w.__current" WHERE _ts {bound}'))] == problems
+            await one.catch_up()
+            await one.catch_up("w")
+
+
+async def test_a_blocked_view_shows_the_stored_part_of_a_millisecond(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one, ROWS)
+        await change_position(one, complete_before_ms=START_MS + 2_100, partial_offsets=(3, 0))
+        await one.node.topic_admin.delete_topic("t")
+        assert await read(one) == await one.rows()
+
+
+async def test_the_remedies_for_inherited_misses_and_for_mistyped_and_infinite_values_work(tmp_path):
+    inverses = "SELECT _ts, n, 1 / (n - 2) AS inverse FROM v"
+    guarded = inverses.replace("(n - 2)", "nullif(n - 2, 0)")
+    async with view_node(tmp_path) as one:
+        await one.write((300, {"n": "32"}))
+        await fill(one)
+        await one.define(inverses, "w")
+        await one.write((200, 16))
+        for name in "vw":
+            await one.catch_up(name)
+        assert {*dict(await one.list_problems("FROM w"))} == {"missed", "mistyped", "non_finite"}
+        assert (await read(one, "w"))[0] == (0, 17)
+        assert "mistyped" in dict(await one.list_problems(SUMS))
+        await one.node.topic_admin.set_topic_configs("t", {"schema": '{"n": "long lenient"}'})
+        for name in "wv":
+            await one.execute(f"DROP MATERIALIZED VIEW {name}")
+        for name, query in (("v", SUMS), ("w", guarded)):
+            await one.define(query, name)
+            await one.catch_up(name)
+        assert await one.rows("n, inverse", "w") == [(0, 49, 1 / 47), (1_000, 2, None), (2_000, 4, 0.5)]
+        assert await one.list_problems("FROM w") == []

@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from contextlib import nullcontext
 from random import Random
 from unittest.mock import AsyncMock
 
@@ -271,3 +272,48 @@ async def test_a_compacted_table_blocks_when_a_key_expires_but_not_when_a_client
             await look_up(one, 3)
         await run_command(one, str(caught.value))
         assert one.node.topic_admin.describe_retention(one.node.topics.get("z")).records.age_ms == -1
+
+
+@pytest.mark.parametrize("has_lost_key", [False, True])
+async def test_a_join_follows_a_wider_source_but_accepts_no_lost_key(tmp_path, has_lost_key):
+    async with view_node(tmp_path) as one:
+        await create_table(one, {"cleanup.policy": "compact,delete", "retention.ms": "999999999"})
+        await put(one, {1: "new"})
+        await one.define("SELECT _ts, n FROM t", "r")
+        await one.define(f"SELECT t._ts, n, name FROM r t LEFT {JOIN}")
+        await one.catch_up()
+        shard, _ = one.node.shard_access.get_shard_and_chain(topic_id := one.node.topics.get("z").topic_id.bytes, 0)
+        await shard.submit(RaiseLogStart(topic_id, 0, 1 + has_lost_key))
+        await one.define("SELECT _ts, n / 2 AS n FROM t", "r")
+        await one.write((0, 2), (1, 3))
+        await one.close_before(2)
+        await one.catch_up("r")
+        with pytest.raises(BlockedError, match="lost keys") if has_lost_key else nullcontext():
+            await one.catch_up()
+            assert await one.rows("n, name") == [(0, 1, "new"), (1, 1.5, None)]
+
+
+async def test_a_view_that_is_a_lookup_table_changes_without_blocking_its_join(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define("SELECT _ts, _key, n AS id FROM t", "z")
+        await one.define('SELECT t._ts, x, id FROM t JOIN "z.__latest" USING (_key)')
+        with pytest.raises(InvalidQueryError, match="'x' would hide"):
+            await one.define("SELECT _ts, _key, n AS id, x FROM t", "z")
+        await one.define("SELECT _ts, _key, n / 2 AS id FROM t", "z")
+        await one.write((0, 3))
+        await one.close_before(1)
+        for name in "zv":
+            await one.catch_up(name)
+        assert await one.rows("id") == [(0, 1.5)]
+
+
+async def test_a_statement_that_cannot_report_on_its_table_changes_nothing(tmp_path, monkeypatch):
+    async with view_node(tmp_path) as one:
+        await one.node.topic_admin.create_topic(NewTopic(name="z", partitions=1, configs={"retention.ms": "999999999"}))
+        await put(one, {1: "old"})
+        with monkeypatch.context() as patch:
+            patch.setattr("gateway.materialized.lookups._has_expired", AsyncMock(side_effect=TimeoutError))
+            with pytest.raises(TimeoutError):
+                await one.define(NAMES)
+        assert (one.node.topics.find("v"), one.node.topics.get("z").schema) == (None, None)
+        assert (await one.define(NAMES))[1:] == await list_notices(one.node, one.make_context().definition) != []
