@@ -1,10 +1,13 @@
 """A large window is compressed into one step, and a large millisecond of rows is written in parts."""
 
+import json
 import re
+from inspect import isawaitable
 from random import Random
 from unittest.mock import AsyncMock
 
 import pytest
+from aiokafka.record.memory_records import MemoryRecords
 
 from gateway.materialized import step
 from store.errors import QueryTooLargeError
@@ -29,6 +32,10 @@ async def test_the_suggested_limit_lets_a_window_through_in_one_step(tmp_path, m
         assert await one.rows() == []
         await one.define(DEVICES, f"v {re.search(r'WITH .*', str(raised.value))[0]}")
         assert await one.catch_up() == 1
+        found = one.node.partitions.get(one.node.topics.get("v"), 0).read(0, 1)
+        batch = MemoryRecords(b"".join((await found if isawaitable(found) else found).records)).next_batch()
+        assert (batch.validate_crc(), batch.compression_type) == (True, batch.CODEC_GZIP)
+        assert [(each.timestamp - START_MS, json.loads(each.value)["n"]) for each in batch] == await one.rows()
         await seal(one, "v")
         assert sorted(await one.rows()) == [(0, n) for n in range(500)]
 

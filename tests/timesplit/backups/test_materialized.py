@@ -14,6 +14,7 @@ from sharding.access.interfaces import AclFilter
 from sharding.errors import InvalidTopicError
 from sharding.topics import materialized_rules
 from store.model.events import TIMESTAMP_MS_MIN, Record
+from tests.gateway.materialized.test_declarations import WEEK_MS, compute, group, produce
 from tests.gateway.materialized.test_lookups import NAMES, create_table, look_up
 from tests.support.backup_nodes import backup_nodes
 from tests.support.last_release import FORMAT_7_RELEASE, export_last_release
@@ -359,3 +360,18 @@ async def test_a_backup_names_no_hidden_source_but_keeps_those_that_it_knew(tmp_
         await one.define(ROWS, "copy")
         await advance(one, 2_000, (1_100, 2), names=["copy"])
         assert await one.rows(name="copy") == [(100, 1), (1_100, 2)]
+
+
+async def test_a_declared_source_keeps_its_history_limit_and_a_fraction_still_blocks(tmp_path):
+    async with cluster(tmp_path) as (nodes, one):
+        await produce(one, {"a": 1})
+        await one.define(query := group("max(a) AS r"), "w")
+        await nodes.backup()
+        await roll_back(nodes, "wp")
+        for age_ms in (WEEK_MS, 2 * WEEK_MS):
+            assert one.node.topic_admin.describe_retention(one.node.topics.get("p")).history.age_ms == age_ms
+            await one.node.topic_admin.set_topic_configs("p", {"retention.ms": str(2 * age_ms)})
+        await one.define(query, "w")
+        await one.write((500, {"a": 1.5}), topic="p")
+        with pytest.raises(BlockedError, match="fraction"):
+            await compute(one, name="w")
