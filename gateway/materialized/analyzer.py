@@ -34,6 +34,7 @@ from ..sql.syntax_tree import (
 from ..sql.table_names import LATEST_SUFFIX
 from ..sql.tables import TopicColumn
 from . import joins
+from .column_gaps import inherit_gaps
 from .errors import UnsupportedQueryError
 from .step_sql import ORDER_COLUMNS, PREFERENCE, RANGE, RESERVED_PREFIX
 from .windows import SourceWindow, find_grid
@@ -161,8 +162,6 @@ def rewrite_query(
     if kind is QueryKind.DEDUPLICATION:
         joins.check_deduplication(stream, targets, draft.binding)
     kind = kind if clause is None else QueryKind.PATTERN
-    _rename_table(stream, source if clause is None else PATTERN_TABLE)
-    _add_placeholders(stream, kind, names)
     query = StepQuery(
         kind=kind,
         template="",
@@ -171,6 +170,9 @@ def rewrite_query(
         keeps_key=any(one.name == "_key" and _is_column(one.expression, "_key", scope) for one in items),
         grid=grid,
     )
+    query = inherit_gaps(query, items, scope, window.gaps) if window.gaps else query
+    _rename_table(stream, source if clause is None else PATTERN_TABLE)
+    _add_placeholders(stream, kind, names)
     copied = ((one.name, find_column(one.expression, scope)) for one in items)
     return RewrittenQuery(
         query, names, frozenset(name for name, one in copied if one and one.kind is AttributeType.JSON), lookups

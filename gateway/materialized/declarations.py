@@ -30,7 +30,7 @@ from ..sql.service import SqlService
 from ..sql.table_names import TableResolver
 from .analyzer import check_form
 from .definitions import choose_dialect
-from .lookups import list_notices
+from .lookups import list_keyless, list_notices
 from .pattern_rules import format_as_select
 from .pins import list_pins, pin_names
 
@@ -118,7 +118,8 @@ class FieldDeclarations:
             shown = f" ({other})" if not subject or self._node.access.is_allowed(*subject) else ""
             raise InvalidQueryError(
                 f"{lack}, and that change would block another materialized view{shown}, whose names would get another"
-                " meaning. First replace it with a query that does not refer to those names, as with GROUP BY ALL."
+                " meaning. First replace it with a query that has other aliases for its tables and does not refer to"
+                " its column aliases, as with GROUP BY ALL."
             )
         self._changes[topic.name] = _Change(topic, after, declared)
 
@@ -163,17 +164,19 @@ class FieldDeclarations:
         expected = {name: old.get(name) for name in (*changes, *configs.SCHEMA_NAMES, configs.BINDINGS)}
         await self._node.topic_admin.set_topic_configs(before.name, changes, expected=expected)
 
-    async def list_notices(self, definition: ViewDefinition) -> list[TopicWarning]:
+    async def list_notices(self, sql: SqlService, definition: ViewDefinition) -> list[TopicWarning]:
         """Call this before `apply`, because it can fail."""
-        return [*self._iter_changes(), *await list_notices(self.preview, definition)]
+        keyless = await list_keyless(sql, definition, self._requester)
+        return [*self._iter_changes(definition.source), *keyless, *await list_notices(self.preview, definition)]
 
-    def _iter_changes(self) -> Iterator[TopicWarning]:
+    def _iter_changes(self, source: str) -> Iterator[TopicWarning]:
         for name, (before, after, declared) in self._changes.items():
             cause = "declared " + (", ".join(f"{key} as {text}" for key, text in declared.items()) or "no attribute")
             message, command = f"The statement has {cause} in topic {name!r}.", None
             if configs.makes_runs(after.configs) and not configs.has_events(before.configs):
                 message += " That topic is now a stream, in which * selects only the declared fields."
-                if after.configs.get(HISTORY) == str(FOLLOWS_RECORDS) and compute_history_limits(after)[0] >= 0:
+                expires = after.configs.get(HISTORY) == str(FOLLOWS_RECORDS) and compute_history_limits(after)[0] >= 0
+                if expires and name == source:  # A lookup table has its own notice.
                     command = topics_command("alter", name, ["--config", f"{HISTORY}=-1"])
                     message += f" Its history follows retention.ms. To keep it forever, run: {command}"
             yield TopicWarning(

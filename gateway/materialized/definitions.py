@@ -121,7 +121,8 @@ def _find_source_window(node: NodeApi, source: Topic) -> SourceWindow:
         return SourceWindow()
     query, columns = upstream.query, {key: column for column, key in source.schema.keys.items()}
     grid = query.grid if query.kind is QueryKind.WINDOW else None
-    return SourceWindow(columns.get(query.time_column, query.time_column), grid)
+    gaps = {"_ts" if key == query.time_column else columns.get(key, key): one for key, one in query.column_gaps.items()}
+    return SourceWindow(columns.get(query.time_column, query.time_column), grid, gaps)
 
 
 async def _find_source(

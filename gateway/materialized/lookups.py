@@ -7,7 +7,7 @@ no key while the partition begins at or below its last known floor (docs/decisio
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 from collections.abc import Iterable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from itertools import zip_longest
 
 from msgspec.structs import replace
@@ -17,12 +17,14 @@ from sharding.api.materialized import Lookup, ViewDefinition, ViewPosition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
-from sharding.errors import NotLeaderError
+from sharding.errors import NotLeaderError, ShardingError
 from sharding.services.stream_access import open_stream
 from sharding.topics.configs import is_compacted, is_restoring
+from store.errors import StoreError
 from store.inspection.fix_commands import topics_command
 from store.inspection.topic_warnings import TopicWarning
 
+from ..sql.latest_tables import KEYLESS
 from ..sql.quoting import quote_name
 from ..sql.service import SqlService
 from ..sql.table_names import LATEST_SUFFIX
@@ -76,6 +78,17 @@ async def list_notices(node: NodeApi, definition: ViewDefinition) -> list[TopicW
                 message=" ".join(parts),
             )
             notices.append(notice.to_advice())
+    return notices
+
+
+async def list_keyless(sql: SqlService, definition: ViewDefinition, requester: Requester | None) -> list[TopicWarning]:
+    """Report the lookup tables that omit records without a key. The steps report a table that cannot be read."""
+    notices: list[TopicWarning] = []
+    for name in definition.topics[1:]:
+        with suppress(ShardingError, StoreError):
+            result = await sql.query(f"SELECT count(*) FROM {quote_name(name + LATEST_SUFFIX)}", (), requester)  # noqa: S608
+            await result.batches.aclose()
+            notices += [one.to_advice() for one in result.meta.warnings if one.cause == KEYLESS]
     return notices
 
 

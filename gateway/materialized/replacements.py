@@ -11,7 +11,7 @@ import anyio
 from msgspec.structs import replace
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
-from sharding.api.materialized import ZONE_MIN_FORMAT, ZONE_PREFIX, QueryKind, ViewDefinition
+from sharding.api.materialized import ZONE_MIN_FORMAT, ZONE_PREFIX, QueryKind, Ranges, StepQuery, ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.errors import ShardingError
@@ -19,6 +19,7 @@ from sharding.streams.runs.retention import HistoryBounds
 from sharding.topics.configs import parse_topic_schema, schema_configs
 from store.errors import InvalidQueryError, StoreError
 from store.model.declarations import Declaration
+from store.model.events import TIMESTAMP_MS_MIN
 from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType
 from store.model.schema import Schema
@@ -30,6 +31,7 @@ from ..sql.tables import list_columns
 from .definitions import build_definition
 from .lookups import carry_floors
 from .pins import list_pins, pin_names
+from .range_sets import intersect_ranges, merge_ranges, subtract_ranges
 from .time_grids import compute_longest_ms, consists_of
 
 FORMER_SOURCES_MAX: Final = 256
@@ -38,7 +40,7 @@ _LOSSES: Final = {
     (AttributeType.TIMESTAMP_US, AttributeType.TIMESTAMP_NS): "year({0}) NOT BETWEEN 1678 AND 2261",
 }
 """The ways to widen a type, each with a condition for the values that it would change."""
-_WIDENING: Final = "A statement is widening a column. If that has failed, run CREATE OR REPLACE MATERIALIZED VIEW."
+_CHANGING: Final = "A statement is changing its columns. If that has failed, run CREATE OR REPLACE MATERIALIZED VIEW."
 
 
 def check_windows(node: NodeApi, definition: ViewDefinition) -> None:
@@ -97,20 +99,36 @@ async def plan_replacement(
 
 async def apply_replacement(node: NodeApi, sql: SqlService, replacement: Replacement) -> None:
     """Store the definition together with its schema. Raises: InvalidQueryError, ChangedMeanwhileError."""
-    view, before, after, schema, widened = replacement
+    view, before, after, schema, _ = replacement
     store = partial(node.materialized.replace, view.topic_id.bytes)
     with anyio.CancelScope(shield=True):
-        if widened and not before.suspension:
+        if schema and not before.suspension:
             before = replace(before, lookups=await carry_floors(node, view, before))
-            # The former query could otherwise write a value that the check has not seen.
-            await store(replace(before, version=after.version, suspension=_WIDENING))
+            # The former query could otherwise write a value that the check has not seen, or extend a gap.
+            await store(replace(before, version=after.version, suspension=_CHANGING))
             after = replace(after, version=after.version + 1)
-            try:
-                await _check_values(sql, replacement)
-            except BaseException:
+        try:
+            await _check_values(sql, replacement)
+            after = await _carry_gaps(node, view, before.query, after)
+        except BaseException:
+            if schema and not before.suspension:
                 await store(replace(before, version=after.version))
-                raise
+            raise
         await store(after, schema)
+
+
+async def _carry_gaps(node: NodeApi, view: Topic, old: StepQuery, after: ViewDefinition) -> ViewDefinition:
+    """The written rows keep their gaps and lack the new columns. Later rows have the gaps of the new query."""
+    if not (added := {*after.query.columns} - {*old.columns, "_ts"}) and after.query.column_gaps == old.column_gaps:
+        return after
+    status, gaps = await node.materialized.fetch_status(view.topic_id.bytes), dict[str, Ranges]()
+    end_ms = status.position.complete_before_ms + bool(status.position.partial_offsets)
+    written = ((TIMESTAMP_MS_MIN, end_ms),) if status.end_offset else ()
+    for name in after.query.columns:
+        kept = written if name in added else intersect_ranges(old.column_gaps.get(name, ()), written)
+        if found := merge_ranges(kept + subtract_ranges(after.query.column_gaps.get(name, ()), written)):
+            gaps[name] = found
+    return replace(after, query=replace(after.query, column_gaps=gaps))
 
 
 async def widen_dependents(node: NodeApi, sql: SqlService, former: Topic, requester: Requester | None) -> None:

@@ -123,6 +123,9 @@ def convert_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Sch
             " that time with WHERE."
         )
     columns = {name: _convert(name, table[name].combine_chunks(), kind) for name, kind in schema.members.items()}
+    for name in query.null_ranges.keys() & columns.keys():
+        is_partial = [any(first <= ms < end for first, end in query.null_ranges[name]) for ms in times]
+        columns[name] = pc.if_else(pa.array(is_partial), None, columns[name])
     doubles = (one for one in columns.values() if one.type == pa.float64())
     non_finite_count = sum(pc.is_finite(one).false_count for one in doubles)
     record_keys = table["_key"].cast(pa.large_binary()).to_pylist() if "_key" in query.columns else None

@@ -24,6 +24,7 @@ from ..sql.errors import reject_deep_statements
 from ..sql.postgres.dialect import PostgresDialect
 from ..sql.service import SqlService
 from ..sql.table_names import TableResolver
+from .dependents import describe_blocked
 from .scheduler import ViewScheduler
 from .statements import DIALECT_COMMENT, CreateView, DropView, ViewStatement
 
@@ -63,7 +64,7 @@ class MaterializedViews:
         await self._node.materialized.catch_up()
         name, notices = self._resolve_name(statement.path, requester, dialect), list[TopicWarning]()
         if isinstance(statement, DropView):
-            await self._drop(name, statement, requester)
+            notices = await self._drop(name, statement, requester)
         elif statement.may_replace and (view := self._node.topics.find(name)) is not None and view.is_materialized:
             notices = await self._replace(view, statement, requester, dialect)
         else:
@@ -90,7 +91,7 @@ class MaterializedViews:
             )
             with suppress(TopicExistsError):
                 await self._node.topic_admin.create_topic(request, is_dry_run=True)
-                notices = await fields.list_notices(definition)
+                notices = await fields.list_notices(self._sql, definition)
                 async with fields.apply():
                     await self._node.topic_admin.create_topic(request)
                 return notices
@@ -125,7 +126,7 @@ class MaterializedViews:
             )
         definition, schema, fields = await self._define(view.name, statement, requester, dialect, before.delay_ms)
         replacement = await plan_replacement(self._node, self._sql, view, before, (definition, schema))
-        notices = await fields.list_notices(definition)
+        notices = await fields.list_notices(self._sql, definition)
         async with fields.apply():
             await apply_replacement(self._node, self._sql, replacement)
         await widen_dependents(self._node, self._sql, view, requester)
@@ -158,15 +159,22 @@ class MaterializedViews:
             raise error
         return definition, schema, fields
 
-    async def _drop(self, name: str, statement: DropView, requester: Requester | None) -> None:
+    async def _drop(self, name: str, statement: DropView, requester: Requester | None) -> list[TopicWarning]:
         self._authorize(requester, name, Operation.DELETE)
         if (view := self._node.topics.find(name)) is None:
             if statement.may_be_missing:
-                return
+                return []
             raise UnknownTopicError(f"The materialized view {name!r} does not exist.")
         if not view.is_materialized:
             raise InvalidQueryError(f"Topic {name!r} is not a materialized view, so SQL cannot drop it.")
         await self._node.topic_admin.delete_topic(name)
+        return [
+            TopicWarning(
+                topic=name, problem="blocked", count=0, total=0, partition=-1, offset=-1,
+                cause="a materialized view reads the dropped one", message=message, affects_result=False,
+            )
+            for message in describe_blocked(self._node, view, None, requester)
+        ]  # fmt: skip
 
     def _authorize(self, requester: Requester | None, name: str, *operations: Operation) -> None:
         """As for other topics, `Create` and `Delete` may also be granted on the cluster."""

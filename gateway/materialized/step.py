@@ -110,7 +110,8 @@ class StepContext:
         if self.definition.suspension:
             raise BlockedError(self.definition.suspension)
         if source is None or source.topic_id.bytes != self.definition.source_id:
-            raise BlockedError(f"The source {self.definition.source!r} was deleted or recreated. {REPAIR}")
+            advice = REPAIR if source else "Create it again, and then run CREATE OR REPLACE MATERIALIZED VIEW."
+            raise BlockedError(f"The source {self.definition.source!r} was deleted or recreated. {advice}")
         return source
 
 

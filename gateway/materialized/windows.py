@@ -4,14 +4,14 @@ A window is one truncation of the event time, between any shifts, casts and chan
 the width. DuckDB evaluates it for the origin, and then around sample boundaries, which must be those of the grid.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from datetime import UTC
 from typing import Final, NamedTuple, cast
 from zoneinfo import ZoneInfo
 
-from sharding.api.materialized import TimeGrid
+from sharding.api.materialized import Ranges, TimeGrid
 from store.errors import InvalidQueryError
 from store.model.time_zones import DAY_MS
 
@@ -56,6 +56,7 @@ class SourceWindow(NamedTuple):
 
     column: str = "_ts"
     grid: TimeGrid | None = None
+    gaps: Mapping[str, Ranges] | None = None
 
 
 def find_grid(
@@ -81,10 +82,11 @@ def find_grid(
         )
     fitted = [(one, grid) for one in direct or chosen if (grid := _fit_grid(one.expression, constants, source))]
     if not fitted:
+        zone = _find_zone([*map(get_string, walk(chosen[0].expression))]) or "Europe/Berlin"
         raise InvalidQueryError(
             f"The column {chosen[0].name!r} must be the instant at which its window begins, also when clocks change,"
             " with a constant width of whole milliseconds or months. For local days, write"
-            " date_trunc('day', _ts AT TIME ZONE 'Europe/Berlin') AT TIME ZONE 'Europe/Berlin', and for an offset,"
+            f" date_trunc('day', _ts AT TIME ZONE '{zone}') AT TIME ZONE '{zone}', and for an offset,"
             " time_bucket(INTERVAL 1 day, _ts, INTERVAL 6 hours). If DuckDB and the system disagree about the"
             " zone, store time_bucket(INTERVAL 15 minutes, _ts), and combine those windows when you query."
         )

@@ -33,7 +33,9 @@ def authorize_current(node: NodeApi, name: str, requester: Requester | None) -> 
             f"{name}{CURRENT_SUFFIX} needs Read on all sources and lookup tables behind {name!r}. Add those ACLs, or"
             " query the materialized view itself."
         ) from None
-    if not chain or any(one.query.kind is QueryKind.PATTERN for one in chain):
+    if not chain:
+        raise InvalidQueryError(f"Only a materialized view has {CURRENT_SUFFIX}. Query the topic {name!r} itself.")
+    if any(one.query.kind is QueryKind.PATTERN for one in chain):
         raise InvalidQueryError(
             f"{name}{CURRENT_SUFFIX} needs a materialized view that neither has nor builds on MATCH_RECOGNIZE. Query"
             f" {name!r} itself."

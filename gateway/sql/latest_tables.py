@@ -23,6 +23,7 @@ from .pushdown.table_filters import TableFilters
 from .statement import Statement
 from .table_names import LATEST_SUFFIX
 
+KEYLESS: Final = "the record has no key"
 EXPIRED: Final = "retention has removed its oldest records"
 _REWRITE: Final = "write the current rows to a new topic"
 
@@ -191,7 +192,7 @@ def _describe_keyless(topic: str, found: KeyFacts) -> TopicWarning:
         total=found.read_count,
         partition=partition,
         offset=offset,
-        cause="the record has no key",
+        cause=KEYLESS,
         message=(
             f"{topic}{LATEST_SUFFIX} omits {found.keyless_count:,} of {found.read_count:,} records because they have no"
             f" key, such as the one at offset {offset} of partition {partition}. Produce each record with a key."

@@ -57,6 +57,10 @@ class StepQuery(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     keeps_key: bool
     grid: TimeGrid = TimeGrid()
     lookback_ms: int = 0
+    column_gaps: dict[str, Ranges] = {}
+    """The times whose rows lack a column, because it or one of its inputs was added later. Format 9."""
+    null_ranges: dict[str, Ranges] = {}
+    """The windows in which an aggregate is set to null, because they overlap a gap of its input. Format 9."""
 
 
 class Lookup(msgspec.Struct, array_like=True, frozen=True):

@@ -77,8 +77,10 @@ def _is_valid(saved: SavedView) -> bool:
     counts = [grid.width_ms - 1, grid.months, query.lookback_ms, *offsets, *(one.count for one in tallies)]
     times = [grid.origin_ms, grid.origin_months, *(one for one in astuple(position) if isinstance(one, int))]
     times += [ms for one in tallies for ms in (one.first_ms, one.end_ms)]
+    ranges = [*query.column_gaps.items(), *query.null_ranges.items()]
+    times += [ms for _, spans in ranges for one in spans for ms in one]
     texts = saved.text, saved.source, *saved.other_sources, *saved.indirect_sources, query.time_column, *query.columns
-    texts += (grid.zone, *saved.lookups, *saved.lookup_sources)
+    texts += (grid.zone, repr(ranges), *saved.lookups, *saved.lookup_sources)
     return (
         all(0 <= one < 1 << 62 for one in counts)
         and all(TIMESTAMP_MS_MIN <= one <= TIMESTAMP_MS_MAX for one in times)

@@ -12,7 +12,8 @@ from ..api.materialized import Tally, ViewPosition
 def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:
     """Return the warnings for a query of this time range."""
     inclusion = (
-        f'Except for patterns, "{name}.__current" includes them in the windows that the source still has whole.'
+        f'{"After the repair, and except" if position.is_blocked else "Except"} for patterns, "{name}.__current"'
+        " includes them in the windows that the source still has whole."
         " Dropping and creating the views stores them, but loses the rows whose events have expired."
     )
     faults: list[tuple[Problem, Tally, str, str]] = [

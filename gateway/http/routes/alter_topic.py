@@ -15,6 +15,7 @@ from sharding.api.node import NodeApi
 from sharding.services import alter_topic as altering
 from store.model.schema import list_dropped_parts
 
+from ...materialized.dependents import describe_blocked
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute
 from ..authorization import audit_success, get_requester
@@ -67,4 +68,5 @@ class AlterTopicEndpoint:
         audit_success(request, f"{action} {', '.join([*changes.configs, *others])} of topic {name!r}")
         described = await describe_topic(self.node, after := self.node.topics.get(name), requester)
         warnings = list_dropped_parts(before.schema, after.schema)
+        warnings += describe_blocked(self.node, before, after, requester)
         return JSONResponse({**described, "deletions": msgspec.to_builtins(deletions), "warnings": warnings})

@@ -73,3 +73,25 @@ async def test_columns_keep_their_names_and_change_only_in_an_upgraded_cluster(t
         assert await one.rows(columns) == before
         with pytest.raises(InvalidQueryError, match="cannot change"):
             await one.define(query)
+
+
+async def test_a_window_that_began_before_its_source_gained_a_column_has_no_partial_total(tmp_path):
+    totals = "SELECT time_bucket(INTERVAL 2 seconds, _ts) AS began, sum(n) AS n FROM v GROUP BY 1"
+    wider = totals.replace(" FROM", ", sum(coalesce(k, 0)) AS a, a + 1 AS b, sum(coalesce(k, n)) AS c FROM")
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS)
+        await one.define(totals, "w")
+        await advance(one, 0, 1, "vw")
+        for _ in range(2):
+            await one.define(SUMS.replace("SELECT", "SELECT sum(n) AS k,"))
+        await one.define(wider, "w")
+        await one.define("SELECT _ts, n, k FROM v", "x")
+        await one.define(wider.replace("FROM v", "FROM x"), "y")
+        await one.define(totals.replace("GROUP", "WHERE k > 0 GROUP"), "z")
+        await one.write((1_000, 2), (2_000, 4), (3_000, 8))
+        expected = [(3, None, None, 3), (12, 12, 13, 12)]
+        assert await one.query('SELECT n, a, b, c FROM "w.__current" ORDER BY _ts') == expected
+        await advance(one, 4_000, 0, "vwxyz")
+        for name in "wy":
+            assert [row[1:] for row in await one.rows("n, a, b, c", name)] == expected
+        assert await one.rows("n", "z") == [(0, None), (2_000, 12)]
