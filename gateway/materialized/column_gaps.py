@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from sharding.api.materialized import Ranges, StepQuery
 
-from ..sql.bindings import Binding
+from ..sql.bindings import Binding, Column
 from ..sql.expressions import is_aggregate, is_constant, iter_expressions
 from ..sql.pushdown.plans import Scope, SelectItem
 from ..sql.syntax_tree import Json, get_node, get_nodes, walk
@@ -25,16 +25,21 @@ def inherit_gaps(query: StepQuery, items: Sequence[SelectItem], scope: Scope, ga
                 parts = [find(one) for one in get_nodes(node, "children") if not is_constant(one)]
                 found += reduce(intersect_ranges, parts or [()])
             elif node.get("class") == "COLUMN_REF" or id(node) in binding.receivers:
-                for one in binding.list_inputs(node):
-                    is_own = one.source and one.source.alias == scope.alias
-                    found += gaps.get(one.stored.stored, ()) if one.stored and is_own else joined
+                found += find_in_columns(binding.list_inputs(node))
         return merge_ranges(found)
+
+    def find_in_columns(columns: Sequence[Column]) -> Ranges:
+        found: Ranges = ()
+        for one in (origin for column in columns for origin in column.list_origins()):
+            is_own = one.source and one.source.alias == scope.alias
+            found += gaps.get(one.stored.stored, ()) if one.stored and is_own else joined
+        return found
 
     joined, filtered = merge_ranges(()), gaps.get("_ts", ())
     for join in select.joins:
-        joined += (own := find(get_node(join.node, "condition")))
+        joined += (own := find(get_node(join.node, "condition")) + find_in_columns([*join.partners, *join.using]))
         filtered += () if join.node["join_type"] == "LEFT" else own
-    filtered += find(get_node(select.node, "where_clause"))
+    filtered += find(get_node(select.node, "where_clause")) + find(get_node(select.node, "having"))
     lacking = {name: cover_windows(query.grid, found) for name, one in items if (found := find(one) + filtered)}
     nulled = {name: lacking[name] for name, one in items if name in lacking and _has_aggregate(one, binding)}
     return replace(query, column_gaps=lacking, null_ranges=nulled)

@@ -52,7 +52,13 @@ async def build_definition(
     if clause is not None or source.schema is None or analyzed.binding.references or analyzed.statement.latest:
         await _check_declared(sql, source, text, requester, dialect)
     pattern = clause and check_pattern(clause, source.name, source.schema)
-    change = partial(rewrite_query, source.name, clause, window=_find_source_window(node, source))
+    window = _find_source_window(node, source)
+    if pattern is not None:  # Matches may be missing for as long as they can reach back into a gap.
+        used = {name.lower() for name in ("_ts", *pattern.attributes)}
+        gaps = [one for name, own in (window.gaps or {}).items() if name.lower() in used for one in own]
+        longer = tuple((first_ms, end_ms + pattern.within_ms) for first_ms, end_ms in gaps)
+        window = window._replace(gaps={"_ts": longer} if longer else {})
+    change = partial(rewrite_query, source.name, clause, window=window)
     (query, names, json_columns, lookups), template = await sql.define(analyzed, change, requester)
     if query.grid.needs_format_9 and not await node.topic_admin.supports_view_zones():
         raise InvalidQueryError(

@@ -23,6 +23,7 @@ from store.model.events import TIMESTAMP_MS_MIN
 from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType
 from store.model.schema import Schema
+from store.model.timestamps import format_timestamp_ms
 
 from ..sql.postgres.dialect import PostgresDialect
 from ..sql.quoting import quote_name
@@ -124,7 +125,14 @@ async def _carry_gaps(node: NodeApi, view: Topic, old: StepQuery, after: ViewDef
     status, gaps = await node.materialized.fetch_status(view.topic_id.bytes), dict[str, Ranges]()
     end_ms = status.position.complete_before_ms + bool(status.position.partial_offsets)
     written = ((TIMESTAMP_MS_MIN, end_ms),) if status.end_offset else ()
+    is_source = any(one.source == view.name for one in node.materialized.list_definitions().values())
     for name in after.query.columns:
+        known = merge_ranges(written + old.column_gaps.get(name, ()))
+        if is_source and name not in added and (new := subtract_ranges(after.query.column_gaps.get(name, ()), known)):
+            raise InvalidQueryError(
+                f"The column {name!r} would lack its input before {format_timestamp_ms(new[-1][1])}, and other"
+                f" materialized views build on {view.name!r}. Repeat the statement once it is complete up to that time."
+            )
         kept = written if name in added else intersect_ranges(old.column_gaps.get(name, ()), written)
         if found := merge_ranges(kept + subtract_ranges(after.query.column_gaps.get(name, ()), written)):
             gaps[name] = found

@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from store.errors import InvalidQueryError
+from tests.gateway.materialized.test_lookups import create_table
 from tests.gateway.materialized.test_step import ROWS, after_first_query, seal
 from tests.support.view_node import SUMS, view_node
 
@@ -95,3 +96,27 @@ async def test_a_window_that_began_before_its_source_gained_a_column_has_no_part
         for name in "wy":
             assert [row[1:] for row in await one.rows("n, a, b, c", name)] == expected
         assert await one.rows("n", "z") == [(0, None), (2_000, 12)]
+
+
+async def test_joins_patterns_and_redefined_columns_give_no_partial_total_either(tmp_path):
+    count = "SELECT time_bucket(INTERVAL 2 seconds, {0}._ts) AS began, count(*) AS n FROM {0} {1} GROUP BY 1"
+    pattern = """FROM v MATCH_RECOGNIZE (ORDER BY _ts MEASURES LAST(_ts) AS _ts, a.n AS n AFTER MATCH SKIP TO NEXT ROW
+        PATTERN (a) WITHIN INTERVAL 1 second DEFINE a AS a.id > 0)"""
+    async with view_node(tmp_path) as one:
+        await create_table(one)
+        await one.define(SUMS)
+        await advance(one, 0, 1)
+        await one.define(SUMS.replace("SELECT", "SELECT max(n) AS id,"))
+        await one.define(count.format("v", 'JOIN "z.__latest" USING (id)'), "a")
+        await one.define(count.format("v", "") + " HAVING sum(id) > 0", "b")
+        await one.define(f"SELECT * {pattern}", "p")
+        await one.define(count.format("p", ""), "c")
+        await one.define("SELECT _ts, n FROM v", "middle")
+        await one.define(count.format("middle", ""), "last")
+        with pytest.raises(InvalidQueryError, match="would lack its input"):
+            await one.define("SELECT _ts, id AS n FROM v", "middle")
+        await one.write((1_000, 1), (2_000, 1), (3_000, 1))
+        await advance(one, 4_000, 1, [*"vabpc", "middle"])
+        for name in "abc":
+            assert await one.rows("n", name) == [(0, None), (2_000, 2)], name
+        await one.define("SELECT _ts, id AS n FROM v", "middle")
