@@ -667,7 +667,9 @@ class Catalog:
                 self._record_change(topic.topic_id)
                 self._put(replace(topic, materialized=replace(view, lookups=tuple(bound))))
 
-    def replace_view_definition(self, topic_id: bytes, definition: ViewDefinition, schema: str) -> ShardingError | None:
+    def replace_view_definition(
+        self, topic_id: bytes, definition: ViewDefinition, schema: str = ""
+    ) -> ShardingError | None:
         topic = self.topics.get(topic_id)
         if topic is not None and topic.materialized == definition:
             return None
