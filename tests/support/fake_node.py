@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from types import SimpleNamespace
 
 from sharding.api.admission import QueryAdmission
 from sharding.api.buffers import BufferState, Flushed
@@ -808,6 +809,7 @@ class FakeNode:
         self.cluster_admin = FakeClusterAdmin()
         self.balancer = FakeBalancer()
         self.remote = FakeRemote()
+        self.materialized = SimpleNamespace(list_definitions=dict)
         self.described: ClusterDescription | None = None
         self.placed: list[list[int]] = []
         self.has_transactions = True
