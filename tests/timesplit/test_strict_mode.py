@@ -198,7 +198,9 @@ def test_a_backup_reads_the_records_of_a_topic_with_warnings(node):
 
 
 def test_a_materialized_view_keeps_running_and_its_readers_get_the_error(node):
-    fill(database := timesplit.connect(node.http), "source")
+    (database := timesplit.connect(node.http)).create_topic("source", schema=SCHEMA)
+    # A fraction would stop the view.
+    database.insert("source", [Record(value={"qty": one}, timestamp=T0) for one in (1, "many")])
     database.seal("source", watermark=T0 + 3_600_000)
     select = "SELECT time_bucket(INTERVAL 1 minute, _ts) AS minute, sum(qty)::BIGINT AS qty FROM source GROUP BY 1"
     database.sql(f"CREATE MATERIALIZED VIEW totals AS {select}")
