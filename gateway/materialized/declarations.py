@@ -105,7 +105,7 @@ class FieldDeclarations:
             advice = f", or first run: {command}" if declared else "."
             raise InvalidQueryError(f"{lack}. Finish the upgrade of the cluster{advice}")
         settings |= await self._extend_schema(topic, declared, command) if declared else {}
-        # A limit that somebody has chosen stays, and so does existing history.
+        # An explicit limit stays, and so does existing history.
         is_plain = not configs.makes_runs(topic.configs) and not configs.is_compacted(topic.configs)
         is_default = int(topic.configs.get(HISTORY, topic.history_retention_ms)) == SAME_AS_TOPIC
         if is_plain and is_default and self._node.materialized.find_oldest_split(topic.topic_id.bytes) is None:
