@@ -82,7 +82,7 @@ class FieldDeclarations:
         for table, name in analyzed.statement.tables.items():
             if (topic := self._node.topics.find(name)) is None or name in self._changes:
                 continue
-            is_ready = topic.schema or (configs.has_events(topic.configs) and await admin.supports_view_zones())
+            is_ready = topic.schema or (configs.has_events(topic.configs) and await admin.supports_format_9())
             if name in found or not (is_ready or table in analyzed.statement.latest):
                 await self._plan_topic(topic, found.get(name, NewAttributes({}, reads_lines=False)), view)
 
@@ -101,7 +101,7 @@ class FieldDeclarations:
                 )
             except ForbiddenError as error:
                 raise type(error)(f"{error} {lack}. Ask a user with that ACL to run: {command}") from error
-        if not await admin.supports_view_zones():
+        if not await admin.supports_format_9():
             advice = f", or first run: {command}" if declared else "."
             raise InvalidQueryError(f"{lack}. Finish the upgrade of the cluster{advice}")
         settings |= await self._extend_schema(topic, declared, command) if declared else {}

@@ -60,12 +60,12 @@ async def build_definition(
         window = window._replace(gaps={"_ts": longer} if longer else {})
     change = partial(rewrite_query, source.name, clause, window=window)
     (query, names, json_columns, lookups), template = await sql.define(analyzed, change, requester)
-    if query.grid.needs_format_9 and not await node.topic_admin.supports_view_zones():
+    if query.grid.needs_format_9 and not await node.topic_admin.supports_format_9():
         raise InvalidQueryError(
             f"Windows in a time zone and shifted months need data format {ZONE_MIN_FORMAT}. Upgrade all nodes first."
         )
     if dialect is not None and dialect.zone is not UTC:
-        if not await node.topic_admin.supports_view_zones():
+        if not await node.topic_admin.supports_format_9():
             raise InvalidQueryError(
                 f"A materialized view in the time zone {dialect.zone} needs data format {ZONE_MIN_FORMAT}. Finish the"
                 " upgrade of the cluster, or send SET TIME ZONE 'UTC'."
@@ -92,7 +92,7 @@ async def build_definition(
         source_id=source.topic_id.bytes,
         pins=pin_names(source, names if pattern is None else pattern.attributes),
         delay_ms=0,
-        keeps_fractions=await node.topic_admin.supports_view_zones(),
+        keeps_fractions=await node.topic_admin.supports_format_9(),
         owner=str(ANONYMOUS if requester is None else requester.principal),
         owner_host="" if requester is None else requester.host,
         indirect_sources=tuple(sorted({*indirect})),
@@ -109,7 +109,7 @@ async def _check_lookups(node: NodeApi, analyzed: AnalyzedStatement, source: Top
     if source.name in topics:
         advice = "Join it in the queries that read the materialized view."
         raise UnsupportedQueryError("__latest of its own source", "a row would depend on later events", advice)
-    if topics and not await node.topic_admin.supports_view_zones():
+    if topics and not await node.topic_admin.supports_format_9():
         raise InvalidQueryError(
             f"A materialized view with a join needs data format {ZONE_MIN_FORMAT}. Finish the upgrade of the cluster."
         )

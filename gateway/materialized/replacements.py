@@ -80,7 +80,7 @@ async def plan_replacement(
     after = _make_version(view, before, after)
     if (schema := _extend_schema(view.name, stored, wanted)).declared() == stored.declared():
         return Replacement(view, before, after, "", {})
-    if not await node.topic_admin.supports_view_zones():
+    if not await node.topic_admin.supports_format_9():
         raise InvalidQueryError(f"A change of columns needs data format {ZONE_MIN_FORMAT}. Upgrade all nodes first.")
     text = schema_configs(schema)["schema"]
     changed = dataclasses.replace(view, schema=parse_topic_schema({**view.configs, "schema": text}))

@@ -250,7 +250,7 @@ class Step:
     async def _resume(self, token: AsOfToken, *, is_shown: bool) -> None:
         """Begin to mark rows, because the source may have lost any event between the position and its next one."""
         first_ms, self.position = self.position.complete_before_ms, replace(self.position, is_restored=False)
-        if not self._source.is_materialized and await self._context.node.topic_admin.supports_view_zones():
+        if not self._source.is_materialized and await self._context.node.topic_admin.supports_format_9():
             position = replace(self.position, resumed_offsets=tuple(token.offsets))
             self.position = mark_incomplete(position, self._query, Tally(int(is_shown), first_ms, first_ms + 1))
         await self._commit()
@@ -355,7 +355,7 @@ class Step:
         timeout_s = DIVISIBLE_S_MAX + 2 * budget.overhead_s if is_limited else None
         is_light, self._context.light_width_ms = span.end_ms - span.first_ms <= self._context.light_width_ms, 0
         is_divisible = self._is_divisible(filled) or (
-            not self._is_aggregated and await self._context.node.topic_admin.supports_view_zones()
+            not self._is_aggregated and await self._context.node.topic_admin.supports_format_9()
         )
         try:
             async with nullcontext() if is_light else self._context.take_turn(), asyncio.timeout(timeout_s):

@@ -145,7 +145,9 @@ class TopicAdminApi(Protocol):
         """Create a topic, and return it once every partition has a ready leader."""
         ...
 
-    async def supports_view_zones(self) -> bool: ...
+    async def supports_format_9(self) -> bool:
+        """Return whether all nodes can read data format 9."""
+        ...
 
     async def supports_paths(self) -> bool:
         """Return whether all nodes can read attributes from nested fields."""

@@ -137,7 +137,7 @@ class TopicAdmin:
             raise InvalidRequestError("Materialized views cannot be created until all nodes are upgraded.")
         return await self._create_topic(request, is_dry_run=is_dry_run)
 
-    async def supports_view_zones(self) -> bool:
+    async def supports_format_9(self) -> bool:
         return await self._formats.wait_if_supported(ZONE_MIN_FORMAT)
 
     async def supports_paths(self) -> bool:

@@ -142,7 +142,7 @@ async def test_a_failed_statement_changes_nothing(tmp_path, monkeypatch):
         monkeypatch.setattr(admin, "create_topic", AsyncMock(side_effect=[None, TimedOutError("")]))
         with pytest.raises(TimedOutError):
             await one.define(query)
-        monkeypatch.setattr(admin, "supports_view_zones", AsyncMock(return_value=False))
+        monkeypatch.setattr(admin, "supports_format_9", AsyncMock(return_value=False))
         with pytest.raises(InvalidQueryError, match="upgrade") as caught:
             await one.define(query)
         assert one.node.topics.all() == before

@@ -47,7 +47,7 @@ async def test_a_millisecond_has_each_row_once_although_events_arrive_between_it
     monkeypatch.setattr(step, "STEP_BYTES_MAX", 2_000)
     async with view_node(tmp_path) as one:
         await one.define(query)
-        monkeypatch.setattr(one.node.topic_admin, "supports_view_zones", AsyncMock(return_value=is_upgraded))
+        monkeypatch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=is_upgraded))
         for partition in range(2):
             await one.write(*((1, {"s": str(n), "n": n}) for n in range(80)), (0, 1), (2, 1), partition=partition)
         await one.close_before(3)

@@ -252,7 +252,7 @@ async def test_a_step_waits_for_the_writer_schemas_of_a_table_and_a_join_for_the
         one.views.scheduler.start()
         await one.time.until(lambda: one.node.materialized.list_led()["v"].position.has_started)
         assert await one.rows("name") == [(0, 3)]
-        monkeypatch.setattr(one.node.topic_admin, "supports_view_zones", AsyncMock(return_value=False))
+        monkeypatch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
         with pytest.raises(InvalidQueryError, match="data format 9"):
             await one.define(query)
 

@@ -66,7 +66,7 @@ async def test_columns_keep_their_names_and_change_only_in_an_upgraded_cluster(t
         )
         wider = query.replace("_ts,", "_ts, x AS a_b,").replace("TIMESTAMP", "TIMESTAMP::TIMESTAMP_NS")
         with monkeypatch.context() as patch:
-            patch.setattr(one.node.topic_admin, "supports_view_zones", AsyncMock(return_value=False))
+            patch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
             await one.define(query)
             with pytest.raises(InvalidQueryError, match="data format 9"):
                 await one.define(wider)

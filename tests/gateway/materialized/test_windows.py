@@ -79,7 +79,7 @@ async def test_a_cascade_groups_by_the_window_column_of_its_source(tmp_path, mon
         with pytest.raises(InvalidQueryError, match="whole windows"):
             await one.define(months.format("Africa/Lagos"), "months")
         await one.define(months.format(BERLIN), "months")
-        monkeypatch.setattr(one.node.topic_admin, "supports_view_zones", AsyncMock(return_value=False))
+        monkeypatch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
         with pytest.raises(InvalidQueryError, match="data format 9"):
             await one.define(days, "other")
 

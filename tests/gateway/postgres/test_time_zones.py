@@ -191,7 +191,7 @@ async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypa
         with pytest.raises(InvalidQueryError, match="TIMESTAMPTZ"):
             await create("other", "SELECT _ts, _ts::date AS d FROM e")
         await create("quarters", windows.replace("date_trunc", "time_bucket").format("15 minutes"), "Asia/Kolkata")
-        monkeypatch.setattr(node.node.topic_admin, "supports_view_zones", AsyncMock(return_value=False))
+        monkeypatch.setattr(node.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
         with pytest.raises(InvalidQueryError, match="data format"):
             await create("other", windows.format("hour"))
         await create("other", windows.format("hour"), "UTC")
