@@ -15,9 +15,11 @@ There is no global state: the clock, randomness, logger, Raft host, peers and se
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable
+from copy import copy
 from dataclasses import dataclass
 from functools import partial
 from random import Random
+from typing import Self
 from uuid import UUID
 
 from raft.clock import Clock
@@ -29,6 +31,7 @@ from .api.cluster import (
     ClusterAdminApi,
 )
 from .api.sync import Uplink
+from .api.topics import TopicsApi
 from .backups.service import BackupService
 from .buffers.service import BufferService
 from .cluster.access import AccessService
@@ -116,7 +119,7 @@ class Node:
         self.now_ms = now_ms = core.now_ms
         self.catalog = core.catalog
         self.shards = cluster.shards
-        self.topics = core.topics
+        self.topics: TopicsApi = core.topics
         self._is_closing = False
         self.access = AccessService(
             core.access,
@@ -309,6 +312,10 @@ class Node:
         """Drain the write buffers and transfer leadership before `close`, while still serving clients."""
         await self.buffers.drain()
         await self._follower.membership.transfer_leaderships()
+
+    def with_topics(self, topics: TopicsApi) -> Self:
+        (other := copy(self)).topics = topics
+        return other
 
     async def close(self) -> None:
         """Reject new requests, let pending writes commit, and save checkpoints. The caller closes the Raft host."""

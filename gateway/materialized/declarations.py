@@ -7,14 +7,15 @@ valid. The topics and the definition are separate commits, and the former are un
 import dataclasses
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple
+from uuid import UUID
 
 import anyio
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
-from sharding.api.topics import Topic
+from sharding.api.topics import Topic, TopicsApi
 from sharding.errors import ForbiddenError, ShardingError
 from sharding.streams.runs.retention import SAME_AS_TOPIC
 from sharding.topics import configs
@@ -44,15 +45,24 @@ class _Change(NamedTuple):
     declared: Mapping[str, str]
 
 
-class _Overlay:
-    """An object with some of its members replaced."""
+@dataclasses.dataclass(frozen=True)
+class _TopicsPreview:
+    """Implements `TopicsApi` as if the changes were committed."""
 
-    def __init__(self, base: object, **members: object) -> None:
-        self._base = base
-        vars(self).update(members)
+    committed: TopicsApi
+    changes: Mapping[str, _Change]
 
-    def __getattr__(self, name: str) -> object:
-        return getattr(self._base, name)
+    def all(self) -> list[Topic]:
+        return [self.get(one.name) for one in self.committed.all()]
+
+    def get(self, name: str) -> Topic:
+        return self.find(name) or self.committed.get(name)
+
+    def find(self, name: str) -> Topic | None:
+        return self.changes[name].after if name in self.changes else self.committed.find(name)
+
+    def get_by_id(self, topic_id: UUID) -> Topic:
+        return self.get(self.committed.get_by_id(topic_id).name)
 
 
 class FieldDeclarations:
@@ -62,13 +72,7 @@ class FieldDeclarations:
         self._node = node
         self._requester = requester
         self._changes: dict[str, _Change] = {}
-        self.preview = cast("NodeApi", _Overlay(node, topics=_Overlay(node.topics, get=self._get, find=self._find)))
-
-    def _get(self, name: str) -> Topic:
-        return self._find(name) or self._node.topics.get(name)
-
-    def _find(self, name: str) -> Topic | None:
-        return self._changes[name].after if name in self._changes else self._node.topics.find(name)
+        self.preview = node.with_topics(_TopicsPreview(node.topics, self._changes))
 
     async def plan(self, sql: SqlService, view: str, text: str, dialect: PostgresDialect | None) -> None:
         """Raises: InvalidQueryError, ForbiddenError, and the errors of a query or of a change of settings."""

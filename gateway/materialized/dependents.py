@@ -27,4 +27,5 @@ def describe_blocked(node: NodeApi, before: Topic, after: Topic | None, requeste
             f"{f'The materialized view {name!r}' if is_shown else 'A materialized view'} reads {before.name!r}, and is"
             f" now blocked, as are any that build on it. {remedy} run CREATE OR REPLACE MATERIALIZED VIEW with its"
             " definition from information_schema.materialized_views."
+            + ("" if after is None else " Cast any column that cannot be widened to its former type.")
         )

@@ -2,7 +2,7 @@
 
 import dataclasses
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -30,6 +30,7 @@ from ..sql.quoting import quote_name
 from ..sql.service import SqlService
 from ..sql.tables import list_columns
 from .definitions import build_definition
+from .dependents import describe_blocked
 from .lookups import carry_floors
 from .pins import list_pins, pin_names
 from .range_sets import intersect_ranges, merge_ranges, subtract_ranges
@@ -98,8 +99,10 @@ async def plan_replacement(
     return replacement
 
 
-async def apply_replacement(node: NodeApi, sql: SqlService, replacement: Replacement) -> None:
-    """Store the definition together with its schema. Raises: InvalidQueryError, ChangedMeanwhileError."""
+async def apply_replacement(
+    node: NodeApi, sql: SqlService, replacement: Replacement, settings: Sequence[tuple[str, str | None]] = ()
+) -> None:
+    """Store the definition together with its schema and settings. Raises: InvalidQueryError, ChangedMeanwhileError."""
     view, before, after, schema, _ = replacement
     store = partial(node.materialized.replace, view.topic_id.bytes)
     with anyio.CancelScope(shield=True):
@@ -110,12 +113,12 @@ async def apply_replacement(node: NodeApi, sql: SqlService, replacement: Replace
             after = replace(after, version=after.version + 1)
         try:
             await _check_values(sql, replacement)
-            after = await _carry_gaps(node, view, before.query, after)
+            await store(await _carry_gaps(node, view, before.query, after), schema, settings)
         except BaseException:
             if schema and not before.suspension:
-                await store(replace(before, version=after.version))
+                with suppress(ShardingError):  # The version is taken if the replacement was committed after all.
+                    await store(replace(before, version=after.version))
             raise
-        await store(after, schema)
 
 
 async def _carry_gaps(node: NodeApi, view: Topic, old: StepQuery, after: ViewDefinition) -> ViewDefinition:
@@ -139,8 +142,9 @@ async def _carry_gaps(node: NodeApi, view: Topic, old: StepQuery, after: ViewDef
     return replace(after, query=replace(after.query, column_gaps=gaps))
 
 
-async def widen_dependents(node: NodeApi, sql: SqlService, former: Topic, requester: Requester | None) -> None:
-    """Replace the materialized views that only a change of `former` blocks. On an error, they stay blocked."""
+async def widen_dependents(node: NodeApi, sql: SqlService, former: Topic, requester: Requester | None) -> list[str]:
+    """Replace the materialized views that only a change of `former` blocks, and describe those that stay blocked."""
+    blocked: list[str] = []
     for name, before in node.materialized.list_definitions().items():
         if (own := (pinned := list_pins(before)).get(former.name)) is None or before.suspension:
             continue
@@ -160,7 +164,8 @@ async def widen_dependents(node: NodeApi, sql: SqlService, former: Topic, reques
             lookups = [replace(one, pins=list_pins(after)[one.name]) for one in await carry_floors(node, view, before)]
             after = replace(before, query=after.query, pins=after.pins, lookups=tuple(lookups))
             await apply_replacement(node, sql, await plan_replacement(node, sql, view, before, (after, schema)))
-            await widen_dependents(node, sql, view, requester)
+            blocked += await widen_dependents(node, sql, view, requester)
+    return [*describe_blocked(node, former, node.topics.find(former.name), requester), *blocked]
 
 
 def _extend_schema(view: str, stored: Schema, wanted: Schema) -> Schema:

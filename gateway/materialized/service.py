@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Sequence
+import logging
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -14,7 +15,7 @@ from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import ChangedMeanwhileError, InvalidConfigError, TopicExistsError, UnknownTopicError
-from sharding.topics.configs import schema_configs
+from sharding.topics.configs import apply_config_changes, schema_configs
 from sharding.topics.materialized_rules import check_view_settings, find_limit_error
 from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
@@ -30,6 +31,8 @@ from .statements import DIALECT_COMMENT, CreateView, DropView, ViewStatement
 
 if TYPE_CHECKING:
     from .declarations import FieldDeclarations
+
+log = logging.getLogger(__name__)
 
 RETRIES_MAX: Final = 20
 DELAY: Final = "delay.ms"
@@ -113,7 +116,7 @@ class MaterializedViews:
         }
         if changes:
             self._authorize(requester, view.name, Operation.ALTER_CONFIGS)
-            await admin.set_topic_configs(view.name, changes, is_dry_run=True)
+        deletions = await admin.set_topic_configs(view.name, changes, is_dry_run=True) if changes else ()
         zone = (comment := DIALECT_COMMENT.match(before.text)) and comment[1]
         wanted = dialect.list_settings()["TimeZone"] if dialect and dialect.is_postgresql else None
         if DIALECT_COMMENT.sub("", before.text, 1) == statement.query:
@@ -127,12 +130,20 @@ class MaterializedViews:
         definition, schema, fields = await self._define(view.name, statement, requester, dialect, before.delay_ms)
         replacement = await plan_replacement(self._node, self._sql, view, before, (definition, schema))
         notices = await fields.list_notices(self._sql, definition)
+        after = (
+            apply_config_changes(view.configs, changes) if changes and await admin.supports_format_9() else view.configs
+        )
+        edits = [(one, after.get(one)) for one in {**view.configs, **after} if after.get(one) != view.configs.get(one)]
         async with fields.apply():
-            await apply_replacement(self._node, self._sql, replacement)
-        await widen_dependents(self._node, self._sql, view, requester)
-        if changes:
+            await apply_replacement(self._node, self._sql, replacement, edits)
+        if edits:
+            for one in deletions:
+                log.log(logging.INFO if one.due_ms is None else logging.WARNING, one.message)
+        elif changes:  # A node of release 0.2 would ignore settings in the replacement.
             await admin.set_topic_configs(view.name, changes)
-        return notices
+        return notices + _warn_blocked(
+            view.name, "replaced", await widen_dependents(self._node, self._sql, view, requester)
+        )
 
     async def _define(
         self,
@@ -168,13 +179,7 @@ class MaterializedViews:
         if not view.is_materialized:
             raise InvalidQueryError(f"Topic {name!r} is not a materialized view, so SQL cannot drop it.")
         await self._node.topic_admin.delete_topic(name)
-        return [
-            TopicWarning(
-                topic=name, problem="blocked", count=0, total=0, partition=-1, offset=-1,
-                cause="a materialized view reads the dropped one", message=message, affects_result=False,
-            )
-            for message in describe_blocked(self._node, view, None, requester)
-        ]  # fmt: skip
+        return _warn_blocked(name, "dropped", describe_blocked(self._node, view, None, requester))
 
     def _authorize(self, requester: Requester | None, name: str, *operations: Operation) -> None:
         """As for other topics, `Create` and `Delete` may also be granted on the cluster."""
@@ -185,6 +190,16 @@ class MaterializedViews:
             is_general = one in {Operation.CREATE, Operation.DELETE}
             if not (is_general and access.is_allowed(requester, one, ResourceType.CLUSTER, CLUSTER_NAME)):
                 access.require_allowed(requester, one, ResourceType.TOPIC, name)
+
+
+def _warn_blocked(view: str, change: str, messages: Iterable[str]) -> list[TopicWarning]:
+    return [
+        TopicWarning(
+            topic=view, problem="blocked", count=0, total=0, partition=-1, offset=-1,
+            cause=f"a materialized view reads the {change} one", message=message, affects_result=False,
+        )
+        for message in messages
+    ]  # fmt: skip
 
 
 def _select_topic_settings(statement: CreateView) -> dict[str, str]:

@@ -214,8 +214,14 @@ class MaterializedApi(Protocol):
         """Wait until this node's catalog has all acknowledged changes. Raises: NotLeaderError."""
         ...
 
-    async def replace(self, topic_id: bytes, definition: ViewDefinition, schema: str = "") -> None:
-        """Store the next version of a definition, and any new `schema` setting. No earlier step can then append."""
+    async def replace(
+        self,
+        topic_id: bytes,
+        definition: ViewDefinition,
+        schema: str = "",
+        settings: Sequence[tuple[str, str | None]] = (),
+    ) -> None:
+        """Store the next version of a definition with its validated settings. No earlier step can then append."""
         ...
 
     async def fetch_status(self, topic_id: bytes) -> ViewStatus:

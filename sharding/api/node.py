@@ -109,3 +109,7 @@ class NodeApi(Protocol):
     def transaction_admin(self) -> TransactionAdminApi:
         """Transaction administration. Raises CoordinatorNotAvailableError until all nodes support transactions."""
         ...
+
+    def with_topics(self, topics: TopicsApi) -> NodeApi:
+        """Return a node with another `topics`, to plan a change. Its other services still see the committed ones."""
+        ...

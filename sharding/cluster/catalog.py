@@ -668,7 +668,12 @@ class Catalog:
                 self._put(replace(topic, materialized=replace(view, lookups=tuple(bound))))
 
     def replace_view_definition(
-        self, topic_id: bytes, definition: ViewDefinition, schema: str = ""
+        self,
+        topic_id: bytes,
+        definition: ViewDefinition,
+        schema: str = "",
+        settings: Sequence[tuple[str, str | None]] = (),
+        now_ms: int | None = None,
     ) -> ShardingError | None:
         topic = self.topics.get(topic_id)
         if topic is not None and topic.materialized == definition:
@@ -678,6 +683,8 @@ class Catalog:
         if topic is None or version + 1 != definition.version or not (version or is_restoring(topic.configs)):
             return ChangedMeanwhileError("A concurrent request has replaced or dropped the materialized view.")
         if (error := self._find_view_error(topic_id, definition)) is None:
+            if settings and (topic := self.set_configs(topic_id, settings, now_ms=now_ms)) is None:
+                return ChangedMeanwhileError("A concurrent request has changed the settings of the materialized view.")
             self._record_change(topic_id)
             topic = self.assign_field_ids(topic.with_changes({"schema": schema}, None)) if schema else topic
             self._put(msgspec.structs.replace(topic, materialized=definition))

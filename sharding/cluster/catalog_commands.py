@@ -83,9 +83,14 @@ class ReplaceViewDefinition(StructCommand, frozen=True):
     definition: ViewDefinition
     schema: str = ""
     """The new value of that topic setting, if the columns change. Data format 9."""
+    settings: tuple[tuple[str, str | None], ...] = ()
+    """Changes of other settings. They and `now_ms` have the same meaning as in `SetConfig`. Data format 9."""
+    now_ms: int | None = None
 
     def execute(self, state: "ShardState", at: CommandPosition) -> ShardingError | None:
-        return state.section(Catalog).replace_view_definition(self.topic_id, self.definition, self.schema)
+        return state.section(Catalog).replace_view_definition(
+            self.topic_id, self.definition, self.schema, self.settings, self.now_ms
+        )
 
 
 class SetConfig(StructCommand, frozen=True):

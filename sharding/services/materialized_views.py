@@ -52,8 +52,16 @@ class MaterializedViewStore:
     async def catch_up(self) -> None:
         await self._access.catalog_barrier()
 
-    async def replace(self, topic_id: bytes, definition: ViewDefinition, schema: str = "") -> None:
-        error = await self._changes.submit(ReplaceViewDefinition(topic_id, definition, schema), may_repeat=True)
+    async def replace(
+        self,
+        topic_id: bytes,
+        definition: ViewDefinition,
+        schema: str = "",
+        settings: Sequence[tuple[str, str | None]] = (),
+    ) -> None:
+        now_ms = self._access.now_ms() if settings else None
+        command = ReplaceViewDefinition(topic_id, definition, schema, tuple(settings), now_ms)
+        error = await self._changes.submit(command, may_repeat=True)
         if isinstance(error, ShardingError):
             raise error
         # This fences the current leader. A later one catches up with the catalog before it appends.

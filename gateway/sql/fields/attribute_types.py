@@ -11,9 +11,10 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from store.errors import InvalidQueryError
-from store.inspection.fix_commands import topics_command
+from store.inspection.fix_commands import declare, topics_command
 from store.inspection.proposal import EXACT_INTEGER_MAX
 from store.model.blocks import Column
 from store.model.events import ALL_TIME
@@ -27,7 +28,8 @@ from ..constant_times import get_arguments
 from ..expressions import get_function
 from ..syntax_tree import get_node
 from .edge_scan import EdgeScan
-from .messages import describe_misfit, to_attribute
+from .fidelity import Fidelity, to_text
+from .messages import to_attribute
 from .search import UNLIMITED, FieldSearch
 from .uses import Use, iter_values, list_stored
 
@@ -60,16 +62,21 @@ def choose_attributes(  # noqa: C901 - one scan serves all checks
     chosen = {name: to_attribute(decoder, one) for name, one in fields.items()}
     converted = {name: one for name, one in chosen.items() if one.kind in _CONVERTED}
     doubles, unset = {search.found[one].name for one in summed}, {*fields}
+    uses = {name: decoder.fidelities[one.path].use for name, one in fields.items()}
+    for one in fields.values():  # A later query may select a field with which this one only computes.
+        decoder.fidelities[one.path].use = Use.OTHER
 
-    def make_error(name: str, reason: str) -> InvalidQueryError:
+    def make_error(name: str, reason: str, *choices: Field) -> InvalidQueryError:
         command = topics_command("alter", decoder.topic.name, ["--attribute", f"{name}=TYPE"])
+        examples = f", such as {' or '.join(repr(declare(name, one)) for one in choices)}," if choices else ""
         return InvalidQueryError(
-            f"The field {name} of topic {decoder.topic.name!r} {reason}. Choose its type with: {command}"
+            f"The field {name} of topic {decoder.topic.name!r} {reason}. Choose its type{examples} with: {command}"
         )
 
     for reading in EdgeScan(decoder, scan, ALL_TIME, UNLIMITED).read(fields):
         for one in reading.misfits:
-            raise InvalidQueryError(describe_misfit(decoder, fields[one.name], one))
+            reason = f"has no type that suits every query, because {one.cause} {one.value!r:.80}"
+            raise make_error(one.name, reason, chosen[one.name], to_text(chosen[one.name]))
         for name, column in (columns := reading.columns).items():
             if len(values := column.values if column.is_null is None else column.values[~column.is_null]):
                 unset.discard(name)
@@ -79,11 +86,15 @@ def choose_attributes(  # noqa: C901 - one scan serves all checks
             batch = reading.records.fetch() if isinstance(reading.records, RecordBlock) else reading.records
             for name, column in decoder.decode(batch, converted).columns.items():
                 if not _is_unchanged(fields[name], columns[name], chosen[name], column):
-                    raise make_error(name, "mixes types or units, so an attribute would lose or change some values")
+                    reason = "mixes types or units, or has finer digits than an attribute in its unit keeps"
+                    raise make_error(name, reason, chosen[name], to_text(chosen[name]))
     for name, field in fields.items():
         facts = decoder.fidelities[field.path]
-        if field.kind.is_text and facts.longest and Use.ORDER in facts.use and not facts.is_identifier:
-            raise make_error(name, "has numbers in text, whose order differs between `string` and `double lenient`")
+        if field.kind.is_text and _is_quantity(facts, uses[name]):
+            number = replace(field, kind=AttributeType.DOUBLE, is_lenient=True)
+            raise make_error(
+                name, "has numbers in text, which keep either their order or their spelling", number, field
+            )
         if facts.stated is None and name in doubles:
             chosen[name] = replace(field, kind=AttributeType.DOUBLE)
         elif facts.stated is None and name in unset:
@@ -91,11 +102,22 @@ def choose_attributes(  # noqa: C901 - one scan serves all checks
     return NewAttributes(chosen, decoder.reads_lines)
 
 
+def _is_quantity(facts: Fidelity, use: Use) -> bool:
+    """Return whether text holds numbers whose order matters, unlike labels such as the status "404"."""
+    if facts.longest is None or facts.is_identifier:
+        return False
+    return bool(use & (Use.ORDER | Use.CAST | Use.ARITHMETIC)) or not facts.longest.isdigit()
+
+
 def _is_unchanged(field: Field, before: Column, attribute: Field, after: Column) -> bool:
     old, new = to_arrow_array(before), to_arrow_array(after)
     if field.kind is AttributeType.JSON or old.null_count != new.null_count:
         return old.equals(new)
-    # An attribute that reads seconds keeps only their milliseconds.
-    old_ms = before.values.astype(float) / field.column_type.cells_per_ms
-    shifts_ms = old_ms - after.values.astype(float) / attribute.column_type.cells_per_ms
-    return bool(np.all((np.abs(shifts_ms) < 2) | (False if before.is_null is None else before.is_null)))
+    is_same = _split_times(field, before) == _split_times(attribute, after)
+    return bool(np.all(is_same | (False if before.is_null is None else before.is_null)))
+
+
+def _split_times(field: Field, column: Column) -> NDArray[np.int64]:
+    """Return the milliseconds and the remaining nanoseconds, which cannot overflow."""
+    whole_ms, rest = np.divmod(column.values.view(np.int64), cells_per_ms := field.column_type.cells_per_ms)
+    return np.stack([whole_ms, rest * (1_000_000 // cells_per_ms)])

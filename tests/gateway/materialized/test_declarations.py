@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
+from gateway.materialized.declarations import FieldDeclarations
 from gateway.materialized.errors import BlockedError
 from gateway.materialized.statements import parse_view_statement
 from gateway.sql.postgres.dialect import DIALECT, PostgresDialect
@@ -61,7 +62,8 @@ async def test_fields_get_types_that_keep_their_values(tmp_path):
         ("sum(a)", [2**53 + 1, 0], "long", 2**53 + 1),
         ("sum(a // 2)", [3, 5], "long", 3),
         ("sum(CASE WHEN a > 3 THEN 1 END)", [3, 5], "long", 1),
-        ("max(a::DOUBLE)", ["9.5", "10.5"], "string", 10.5),
+        ("count(DISTINCT a)", ["200", "404"], "string", 2),
+        ("count(epoch(a))", [SECONDS + ms / 1_000 for ms in range(200)], "timestamp(s)", 200),
         ("count(a)", [1, "x"], "string lenient", 2),
         ("count(a)", [[1], [2]], "json", 2),
         ("sum(a.b)", [{"b": 1}, {"b": 2}], "double from a.b", 3),
@@ -118,6 +120,38 @@ async def test_the_user_chooses_a_type_that_the_values_leave_open(tmp_path):
             await run_remedy(one, caught.value, kind)
             await one.define(query, f"v{at}")
             assert await compute(one, topic=f"p{at}", name=f"v{at}") == [(expected,)]
+
+
+async def test_no_attribute_changes_the_values_or_the_order_that_other_queries_see(tmp_path):
+    cases = [
+        ("t", "count(t)", [SECONDS + 0.000_25], "timestamp(s)", 1),
+        ("t", "count(t)", [START_MS + 0.5], "string lenient", 1),
+        ("price", "max(price::DOUBLE)", ["9.50", "10.5"], "double lenient", 10.5),
+        ("price", "sum(price::INT)", ["9", "10"], "string", 19),
+        ("price", "count(price)", ["9.5", "10.5"], "double lenient", 2),
+        ("a", "sum(a)", [1.5, 2, "007"], "double lenient", 10.5),
+        ("a", "sum(a)", [1.5, 2, "0.50000000000000000001"], "double lenient", 4),
+    ]
+    async with view_node(tmp_path) as one:
+        for at, (name, measure, values, kind, expected) in enumerate(cases):
+            await produce(one, *({name: value} for value in values), topic=(topic := f"p{at}"))
+            with pytest.raises(InvalidQueryError) as caught:
+                await one.define(query := group(f"{measure} AS r", topic), f"v{at}")
+            assert one.node.topics.get(topic).schema is None
+            assert repr(kind) in str(caught.value)
+            await run_remedy(one, caught.value, kind)
+            await one.define(query, f"v{at}")
+            assert await compute(one, topic=topic, name=f"v{at}") == [(expected,)]
+
+
+async def test_only_the_preview_shows_a_planned_attribute(tmp_path):
+    async with view_node(tmp_path) as one:
+        await produce(one, {"a": 1})
+        await (fields := FieldDeclarations(one.node, None)).plan(one.sql, "v", group("sum(a) AS r"), None)
+        topic = (topics := fields.preview.topics).get("p")
+        assert topic.schema.declared() == {"a": "double"}
+        assert topic == topics.get_by_id(topic.topic_id) in topics.all()
+        assert one.node.topics.get("p").schema is None
 
 
 async def test_an_empty_topic_needs_the_declaration_that_the_error_gives(tmp_path):

@@ -4,6 +4,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError
 from tests.gateway.materialized.test_lookups import create_table
 from tests.gateway.materialized.test_step import ROWS, after_first_query, seal
@@ -120,3 +121,45 @@ async def test_joins_patterns_and_redefined_columns_give_no_partial_total_either
         for name in "abc":
             assert await one.rows("n", name) == [(0, None), (2_000, 2)], name
         await one.define("SELECT _ts, id AS n FROM v", "middle")
+
+
+async def test_the_query_and_the_settings_change_together_or_not_at_all(tmp_path, monkeypatch):
+    async def fail_with_settings(topic_id, definition, schema="", settings=()):
+        if settings:
+            raise TimedOutError("")
+        await store(topic_id, definition, schema)
+
+    def read_state():
+        return one.make_context().definition.text, one.node.topics.get("v").configs.get("retention.bytes")
+
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS)
+        store, states, wider = one.node.materialized.replace, set(), SUMS.replace("SELECT", "SELECT max(x) AS top,")
+        stop = one.node.materialized.observe(lambda: states.add(read_state()))
+        monkeypatch.setattr(one.node.materialized, "replace", fail_with_settings)
+        with pytest.raises(TimedOutError):
+            await one.define(wider, "v WITH ('retention.bytes' = '1000000')")
+        assert (read_state(), one.make_context().definition.suspension) == ((SUMS, None), "")
+        monkeypatch.undo()
+        await one.define(wider, "v WITH ('retention.bytes' = '1000000')")
+        assert states == {(SUMS, None), (wider, "1000000")}
+        stop()
+        monkeypatch.setattr(one.node.materialized, "replace", fail_with_settings)
+        monkeypatch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
+        await one.define(wider, "v WITH ('retention.bytes' = '2000000')")
+        assert read_state() == (wider, "2000000")
+
+
+async def test_a_dependent_that_cannot_be_widened_is_named(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(ROWS)
+        await one.define("SELECT _ts, n FROM v", "w")
+        await one.define("SELECT _ts, n + 1 AS m FROM w", "x")
+        await advance(one, 0, 1 << 53, "vwx")
+        (notice,) = await one.define("SELECT _ts, _key, n / 2 AS n FROM t")
+        assert (notice.problem, "'x'" in notice.message) == ("blocked", True)
+        with pytest.raises(InvalidQueryError, match="cast"):
+            await one.define("SELECT _ts, n + 1 AS m FROM w", "x")
+        await one.define("SELECT _ts, n::BIGINT + 1 AS m FROM w", "x")
+        await advance(one, 1_000, 4, "vwx")
+        assert await one.rows("m", "x") == [(0, (1 << 53) + 1), (1_000, 3)]
