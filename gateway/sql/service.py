@@ -10,13 +10,13 @@ can compute all of it, DuckDB is not involved. Otherwise DuckDB runs it, on the 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, tzinfo
 from functools import partial, reduce
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -31,10 +31,8 @@ from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning
 from store.limits.lru_cache import BytesCache
 from store.model.events import ALL_TIME, TimeRange
-from store.model.fields import AttributeType
 from store.model.queries import RECORD_COLUMNS, Filter
 from store.model.schema import Schema
-from store.model.timestamps import format_nanoseconds
 from store.query.latest_records import select_latest
 from store.query.planner import intersect
 from store.query.time_attributes import iter_bounds
@@ -45,14 +43,24 @@ from ..history.snapshots import release_snapshots, retry_after_damage, take_snap
 from ..history.worker_pool import HistorySettings, HistoryWorkerPool
 from .binder import bind_names
 from .bindings import Binding, HiddenName
-from .bound_plan import create_empty_table
 from .constant_times import StatementInputs, cover_ranges
 from .current_tables import CURRENT_SUFFIX, authorize_current
 from .direct_queries import build_direct_plan, stream_rows, try_collect_rows
 from .draft import Draft, Purpose
+from .draft_execution import (
+    ResultStream,
+    StartedQuery,
+    check_order,
+    deduplicate_columns,
+    infer_plan,
+    keep_nanoseconds,
+    name_parameters,
+    start_query,
+    yield_batches,
+)
 from .engine import SqlEngine
 from .errors import reject_deep_statements
-from .execution import BatchChunk, StatementExecutor, Table, read_chunk
+from .execution import StatementExecutor, Table, read_chunk
 from .explain import add_scan_summary
 from .fields.attribute_types import NewAttributes
 from .fields.hidden_names import HiddenFields
@@ -65,7 +73,7 @@ from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_date_columns
 from .overlays import Overlay
-from .parameter_types import ParameterType, apply_hint, find_cast_parameters, infer_parameter_types
+from .parameter_types import apply_hint
 from .parser import CHARACTERS_MAX, SqlParser
 from .passes import run_passes
 from .plan_cache import CACHE_BYTES, DirectPlan, PlanCache
@@ -85,17 +93,14 @@ from .quoting import quote_literal
 from .result_schema import (
     Parameters,
     SqlPlan,
-    check_bindable,
-    infer_schema,
     label_schema,
     list_parameters,
-    list_stand_ins,
 )
 from .sandboxes import Sandboxes
 from .statement import NoTableError, Path, Statement, analyze_statement, is_description, is_listing
-from .syntax_tree import Json, get_text, walk
+from .syntax_tree import Json
 from .table_names import LATEST_SUFFIX, TableResolver
-from .tables import COLUMNS, TopicTable, deduplicate_names
+from .tables import COLUMNS, TopicTable
 from .text_order import OrderCheck
 from .views import ViewTable
 
@@ -236,8 +241,8 @@ class SqlService:
             analyzed = await self._parse_statement(text, requester, executor, request.inputs, dialect=dialect)
             draft = (await self._open(analyzed, request)).draft
             with _explain_errors(draft):
-                plan = await _infer_plan(
-                    draft, parameters and _keep_nanoseconds(parameters, draft), executor, infer_types=infer_types
+                plan = await infer_plan(
+                    draft, parameters and keep_nanoseconds(parameters, draft), executor, infer_types=infer_types
                 )
             if (hints := draft.parameter_hints) is not None:
                 schemas = [(analyzed.statement.tables[name], one) for name, one in analyzed.schemas.items()]
@@ -406,16 +411,16 @@ class SqlService:
                 self._node, plan.topic, snapshot, latest, executor, first_ms=first_ms, now_ms=now_ms
             )
 
-        def start(_: SqlConnection) -> _StartedQuery:
+        def start(_: SqlConnection) -> StartedQuery:
             batches = stream_rows(plan, bound, scan)
-            return _StartedQuery(plan.schema, batches, 1, read_chunk(batches))
+            return StartedQuery(plan.schema, batches, 1, read_chunk(batches))
 
         if (rows := try_collect_rows(plan, bound, scan)) is None:
             batches = ResultStream(await executor.run(start), executor, check_access)
         else:
             executor.ticket.check()
             executor.close()
-            batches = _yield_batches(rows, check_access)
+            batches = yield_batches(rows, check_access)
         meta = _merge_metadata(self._node, [snapshot], 1 + plan.is_latest, warnings)
         return BatchedResult(schema=plan.schema, batches=batches, meta=meta, check_access=check_access)
 
@@ -601,7 +606,7 @@ class SqlService:
         executor.tables = [*tables.values()]
         warnings += [*omissions, *await _find_warnings(statement, matches, by_topic, by_table)]
 
-        def start(connection: SqlConnection) -> _StartedQuery:
+        def start(connection: SqlConnection) -> StartedQuery:
             run_passes(draft)
             executor.tables = [*executor.tables, *draft.pushdown.tables]
             if draft.pushdown.tables:
@@ -612,16 +617,16 @@ class SqlService:
                     table.restrict(filters.get_span(name), conditions)
                     table.streamed.include(EVENT_ORDER if draft.needs_event_order else ())
                 table.define(connection, name)
-            reader = _start_query(draft, parameters)
+            reader = start_query(draft, parameters)
             if statement.explain_prefix:
                 reader = add_scan_summary(reader, draft.scans, tables, draft.pushdown, scanned, statement.latest)
-            schema = label_schema(_deduplicate_columns(reader.schema), draft.labels)
-            return _StartedQuery(schema, reader, len(draft.pushdown.tables), read_chunk(reader))
+            schema = label_schema(deduplicate_columns(reader.schema), draft.labels)
+            return StartedQuery(schema, reader, len(draft.pushdown.tables), read_chunk(reader))
 
         with _explain_errors(draft):
             started = await executor.run(start)
             if draft.orders_quoted_numbers:
-                started = await _check_order(draft, parameters, started, executor)
+                started = await check_order(draft, parameters, started, executor)
         if fields is not None:
             warnings += await executor.run(lambda _: fields.finish_start(warnings, is_complete=started.first.is_last))
         if not (matches or draft.needs_event_order or statement.columns is None or "_ts" in statement.columns):
@@ -781,19 +786,6 @@ class _OpenStatement(NamedTuple):
     """The snapshots with their overlays."""
 
 
-@dataclass(frozen=True, slots=True)
-class _StartedQuery:
-    """A running query and the first chunk of its result.
-
-    `schema` is the reader's schema with unique column names, because JSON would merge two columns of the same name.
-    """
-
-    schema: pa.Schema
-    reader: pa.RecordBatchReader | Iterator[pa.RecordBatch]
-    pushed_count: int
-    first: BatchChunk
-
-
 def _list_topics(statement: Statement, matches: Mapping[str, PlannedMatch]) -> list[str]:
     """Return every topic and view whose records or schema the node gives to the statement."""
     tables = [topic for name, topic in statement.tables.items() if not is_listing(topic) and name not in matches]
@@ -838,34 +830,8 @@ async def _find_warnings(
     return found
 
 
-def _keep_nanoseconds(parameters: Parameters, draft: Draft) -> Parameters:
-    """Convert times with digits below the microsecond to text, if one of the topics has a `timestamp(ns)` attribute.
-
-    DuckDB would drop those digits of a datetime. It converts text to the type of the other operand, so the parameter
-    can still be compared with `_ts`.
-    """
-    if not any(map(format_nanoseconds, parameters.values() if isinstance(parameters, Mapping) else parameters)):
-        return parameters
-    kinds = [
-        *(one.attributes for one in draft.schemas.values() if one),
-        *(one.query.attributes for one in draft.matches.values()),
-    ]
-    if not any(AttributeType.TIMESTAMP_NS in one.values() for one in kinds):
-        return parameters
-    if isinstance(parameters, Mapping):
-        return {name: format_nanoseconds(one) or one for name, one in parameters.items()}
-    return [format_nanoseconds(one) or one for one in parameters]
-
-
 def _make_inputs(parameters: Parameters, dialect: PostgresDialect | None, zone: tzinfo = UTC) -> StatementInputs:
-    return StatementInputs(
-        time.time_ns() // 1_000, _name_parameters(parameters), zone=dialect.zone if dialect else zone
-    )
-
-
-def _name_parameters(parameters: Parameters) -> Mapping[str, object]:
-    """Return parameters by name. Positional ones are named by number, as in DuckDB."""
-    return parameters if isinstance(parameters, Mapping) else {str(i): one for i, one in enumerate(parameters, 1)}
+    return StatementInputs(time.time_ns() // 1_000, name_parameters(parameters), zone=dialect.zone if dialect else zone)
 
 
 def _merge_spans(
@@ -882,128 +848,6 @@ def _merge_spans(
 
 def _explain_errors(draft: Draft) -> AbstractContextManager[None]:
     return nullcontext() if draft.fields is None else draft.fields.explain_errors()
-
-
-async def _infer_plan(
-    draft: Draft, parameters: Parameters | None, executor: StatementExecutor, *, infer_types: bool
-) -> SqlPlan:
-    """Prepare a statement, and bind it to empty tables."""
-    import pyarrow as pa
-
-    tree, parser, names = draft.tree, draft.parser, list_parameters(draft.tree)
-    is_typed = infer_types and bool(names)
-    draft.parameter_hints, parameters = {} if is_typed else None, None if infer_types else parameters
-
-    def define_tables(connection: SqlConnection) -> tuple[Sequence[ParameterType], frozenset[str]]:
-        casts = find_cast_parameters(tree) if is_typed else frozenset[str]()
-        run_passes(draft)
-        for name, schema in draft.list_tables().items():
-            define = partial(create_empty_table, connection) if is_typed else connection.register
-            define(name, schema.empty_table())
-        return infer_parameter_types(
-            connection, tree, names, parser, draft.inputs.parameters
-        ) if is_typed else (), casts
-
-    types, casts = await executor.run(define_tables)
-    if draft.statement.explain_prefix:
-        return SqlPlan(pa.schema([("explain_key", pa.string()), ("explain_value", pa.string())]), names, types, casts)
-    for values in list_stand_ins(names, types, draft.inputs.parameters) if parameters is None else [parameters]:
-        try:
-            infer = partial(infer_schema, tree=tree, values=values, parser=parser)
-            return SqlPlan(label_schema(await executor.run(infer), draft.labels), names, types, casts)
-        except InvalidQueryError:
-            if parameters is not None or not names:
-                raise
-    if is_typed:
-        await executor.run(partial(check_bindable, tree=tree, parser=parser))
-    return SqlPlan(None, names, types, casts)
-
-
-def _prepare_parameters(draft: Draft, parameters: Parameters) -> Parameters:
-    if draft.pushdown.tables and parameters:
-        used = {get_text(node, "identifier") for node in walk(draft.tree) if node.get("class") == "PARAMETER"}
-        parameters = {name: one for name, one in _name_parameters(parameters).items() if name in used} or ()
-    return _keep_nanoseconds(parameters, draft)
-
-
-def _start_query(draft: Draft, parameters: Parameters) -> pa.RecordBatchReader:
-    """Start a prepared statement whose topics are defined. Blocks."""
-    for name, rows in draft.listings.items():
-        draft.connection.register(name, rows())
-    if draft.statement.text is None:
-        draft.statement = replace(draft.statement, text=draft.parser.format_sql(draft.connection, draft.tree))
-    text = f"{draft.statement.explain_prefix}{draft.statement.text}"
-    return draft.connection.query(text, _prepare_parameters(draft, parameters))
-
-
-async def _check_order(
-    draft: Draft, parameters: Parameters, started: _StartedQuery, executor: StatementExecutor
-) -> _StartedQuery:
-    """Check the order of quoted numbers before a row is sent, and restart a query that had further rows."""
-    check = await executor.run(lambda _: OrderCheck(draft, draft.topic_binding))
-    is_read = started.first.is_last or check.sorts_result
-    if not check.fields or (is_read and not await executor.run(lambda _: check.may_differ())):
-        return started
-    await check.compare(executor, _prepare_parameters(draft, parameters))
-    if started.first.is_last:
-        return started
-    reader = await executor.run(lambda _: _start_query(draft, parameters))
-    return replace(started, reader=reader, first=await executor.run(lambda _: read_chunk(reader)))
-
-
-def _deduplicate_columns(schema: pa.Schema) -> pa.Schema:
-    import pyarrow as pa
-
-    return pa.schema([one.with_name(name) for one, name in zip(schema, deduplicate_names(schema.names), strict=True)])
-
-
-class ResultStream(AsyncGenerator["pa.RecordBatch", None]):
-    """An async generator of result batches that releases its connection even if it is closed before it starts."""
-
-    def __init__(self, started: _StartedQuery, executor: StatementExecutor, check_access: Callable[[], None]) -> None:
-        """`check_access` runs before each batch, because access can be revoked while the result is being read."""
-        executor.ticket.check()
-        self._rows = _stream_batches(started, executor, check_access)
-        self._executor = executor
-        if started.first.is_last:
-            executor.close()
-
-    async def asend(self, value: None) -> pa.RecordBatch:
-        return await self._rows.asend(value)
-
-    async def athrow(self, *error: Any) -> pa.RecordBatch:  # noqa: ANN401 - as a generator has it
-        return await self._rows.athrow(*error)
-
-    async def aclose(self) -> None:
-        await self._rows.aclose()
-        self._executor.close()
-
-
-async def _yield_batches(
-    batches: Sequence[pa.RecordBatch], check_access: Callable[[], None]
-) -> AsyncGenerator[pa.RecordBatch]:
-    for batch in batches:
-        check_access()
-        yield batch
-
-
-async def _stream_batches(
-    started: _StartedQuery, executor: StatementExecutor, check_access: Callable[[], None]
-) -> AsyncGenerator[pa.RecordBatch]:
-    import pyarrow as pa
-
-    chunk = started.first
-    try:
-        while True:
-            for batch in chunk.batches:
-                check_access()
-                is_named = batch.schema == started.schema
-                yield batch if is_named else pa.RecordBatch.from_arrays(batch.columns, schema=started.schema)
-            if chunk.is_last:
-                return
-            chunk = await executor.run(lambda _: read_chunk(started.reader))
-    finally:
-        executor.close()
 
 
 def _merge_metadata(

@@ -13,6 +13,7 @@ import duckdb
 import pyarrow as pa
 import pytest
 
+from gateway.sql import draft_execution
 from gateway.sql import service as service_module
 from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.service import Parameters, SqlService
@@ -239,8 +240,8 @@ def test_very_many_names_are_disambiguated_quickly() -> None:
 async def test_slow_work_runs_outside_the_event_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls: list[tuple[str, bool]] = []
 
-    def watched(name: str) -> Callable[..., object]:
-        work, here = getattr(service_module, name), threading.get_ident()
+    def watched(module, name: str) -> Callable[..., object]:
+        work, here = getattr(module, name), threading.get_ident()
 
         def record_call(*arguments: object) -> object:
             calls.append((name, threading.get_ident() == here))
@@ -249,7 +250,8 @@ async def test_slow_work_runs_outside_the_event_loop(tmp_path: Path, monkeypatch
         return record_call
 
     for name in ("build_listing", "analyze_statement", "bind_names", "deduplicate_names"):
-        monkeypatch.setattr(service_module, name, watched(name))
+        module = draft_execution if name == "deduplicate_names" else service_module
+        monkeypatch.setattr(module, name, watched(module, name))
     long = f"SELECT count(*) FROM information_schema.columns WHERE ordinal_position IN ({', '.join(['1'] * 1_000)})"
     async with time_node(tmp_path, FakeClock(START_MS)) as node, run_sql_service(node, tmp_path) as sql:
         await node.create()
