@@ -25,7 +25,7 @@ from .errors import UnsupportedQueryError
 from .lookups import define_lookup
 from .pattern_rules import check_pattern
 from .pins import pin_names
-from .rows import declare_attributes
+from .rows import declare_attributes, list_zoneless
 from .statements import DIALECT_COMMENT
 from .step_sql import format_range_query
 from .windows import SourceWindow
@@ -93,6 +93,7 @@ async def build_definition(
         pins=pin_names(source, names if pattern is None else pattern.attributes),
         delay_ms=0,
         keeps_fractions=await node.topic_admin.supports_format_9(),
+        date_columns=list_zoneless(plan.schema) if await node.topic_admin.supports_format_9() else (),
         owner=str(ANONYMOUS if requester is None else requester.principal),
         owner_host="" if requester is None else requester.host,
         indirect_sources=tuple(sorted({*indirect})),

@@ -80,7 +80,7 @@ def declare_attributes(query: StepQuery, result: pa.Schema, json_columns: Contai
                 f"The column {name!r} has the type {found}, which a materialized view cannot store. Cast it to"
                 " BIGINT, DOUBLE, VARCHAR, BOOLEAN or TIMESTAMPTZ, or use to_json() or decode()."
             )
-        elif kind is AttributeType.TIMESTAMP_US and not getattr(found, "tz", None) and read_zone(query) is not UTC:
+        elif _is_zoneless(found) and read_zone(query) is not UTC:
             raise InvalidQueryError(
                 f"The column {name!r} has local dates or times, which a materialized view would store as times in UTC."
                 " Cast it to TIMESTAMPTZ or VARCHAR."
@@ -91,6 +91,14 @@ def declare_attributes(query: StepQuery, result: pa.Schema, json_columns: Contai
     if not declarations:
         raise InvalidQueryError("A materialized view needs a column other than _ts and _key.")
     return Schema.of(declarations)
+
+
+def list_zoneless(result: pa.Schema) -> tuple[str, ...]:
+    return tuple(one.name for one in result if _is_zoneless(one.type))
+
+
+def _is_zoneless(kind: pa.DataType) -> bool:
+    return _find_attribute_type(kind) is AttributeType.TIMESTAMP_US and not getattr(kind, "tz", None)
 
 
 def _find_attribute_type(kind: pa.DataType) -> AttributeType | None:

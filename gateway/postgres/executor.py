@@ -202,7 +202,10 @@ class PortalExecutor:
                 self._state.check_time_zone()
                 portal.resources.enter_context(self._admit())
                 result = await self._sql.query(
-                    statement.text, portal.values, self._requester, dialect=self._state.dialect
+                    statement.text,
+                    portal.values,
+                    self._requester,
+                    dialect=replace(self._state.dialect, untyped=statement.untyped),
                 )
                 result = await make_strict(result) if self._state.is_on(STRICT) else result
                 portal.attach(list_columns(result.schema), result.batches)

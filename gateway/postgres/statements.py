@@ -79,6 +79,11 @@ class PreparedStatement:
             return self.text or None
         return self.command.value if self.command.verb in {Verb.DECLARE, Verb.COPY} else None
 
+    @property
+    def untyped(self) -> frozenset[str]:
+        pairs = zip_longest(self.declared_oids, self.inferred_types or ())
+        return frozenset(str(at) for at, (oid, _) in enumerate(pairs, 1) if not oid)
+
     def list_oids(self, inferred: Sequence[ParameterType]) -> list[int]:
         return [
             oid or types.from_parameter_type(kind or ParameterType.TEXT).oid

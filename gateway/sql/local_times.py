@@ -139,7 +139,7 @@ def reject_shifted_dates(draft: Draft, table: str, dates: list[str]) -> None:
         for one in (one for operand in operands for one in draft.binding.list_origins(operand)):
             if one.table == table and one.stored and one.stored.name in dates and one.stored.kind == "timestamp(us)":
                 raise InvalidQueryError(
-                    f"The materialized view stores the date {one.name} as midnight in UTC, which the session's time"
+                    f"The materialized view stores the date or local time {one.name} in UTC, which the session's time"
                     f" zone would shift. Write ({one.name} AT TIME ZONE 'UTC')."
                 )
 

@@ -26,9 +26,9 @@ _DATE_ITEM: Final = re.compile(r'(?i) AS DATE\)(?:\)| [-+] \d+)* AS ((?:"[^"]*")
 
 
 def list_date_columns(node: NodeApi, topic: str) -> list[str]:
-    """Return the columns that a materialized view casts to DATE. Its schema has them as timestamps."""
+    """Return the columns of a materialized view that have no zone. Before data format 9, only casts show them."""
     view = node.materialized.list_definitions().get(topic)
-    return [*map(unquote_name, _DATE_ITEM.findall(view.query.template))] if view else []
+    return [*view.date_columns, *map(unquote_name, _DATE_ITEM.findall(view.query.template))] if view else []
 
 
 def list_view_queries(node: NodeApi, readable: Container[str]) -> dict[str, str | None]:

@@ -500,7 +500,7 @@ class SqlService:
         if binding.references:
             fields = FieldResolver(self._node, statement, binding, is_exhaustive=is_exhaustive)
             select = partial(select_tables, statement, snapshots, filters)
-            statement = await fields.resolve({**snapshots, **overlaid}, spans, select, executor)
+            statement = await fields.resolve({**snapshots, **overlaid}, spans, select, self._hidden, executor)
         if snapshots:
             # The catalog may be a preview, whose new attributes no snapshot has.
             known = {

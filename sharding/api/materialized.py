@@ -106,6 +106,8 @@ class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
     lookup_sources: tuple[str, ...] = ()
     keeps_fractions: bool = False
     """Whether a fraction in a `long` attribute blocks it, instead of counting as mistyped (data format 9)."""
+    date_columns: tuple[str, ...] = ()
+    """The columns with dates or with times without a zone, which are stored as times in UTC (data format 9)."""
 
     @property
     def topics(self) -> tuple[str, ...]:

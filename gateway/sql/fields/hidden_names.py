@@ -80,14 +80,14 @@ class HiddenFields:
                     raise InvalidQueryError(describe_other_case(topic, hidden))
                 sought.setdefault(topic, {}).update(dict.fromkeys(paths, hidden))
         for topic, paths in sought.items():
-            found = await self._search(topic, frozenset(paths), spans[topic], executor) if paths else None
+            found = await self.search(topic, frozenset(paths), spans[topic], executor) if paths else None
             if isinstance(found, str):
                 warnings |= {(topic, one.name): warn_unsearched(topic, one, found) for one in paths.values()}
             elif found:
                 raise InvalidQueryError(describe_other_case(topic, paths[found]))
         return [*warnings.values()]
 
-    async def _search(
+    async def search(
         self, name: str, paths: frozenset[FieldPath], span: TimeRange, executor: StatementExecutor
     ) -> FieldPath | str | None:
         """Return one of these paths that a topic has, or the text of a read error. Otherwise, keep the progress."""

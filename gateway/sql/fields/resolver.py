@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from sharding.api.consistency import Finality
@@ -13,6 +14,7 @@ from store.errors import InvalidQueryError
 from store.inspection.evolution_warnings import find_evolution_warnings
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
+from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType, Field
 from store.model.schema import Schema
 from store.query.latest_records import LatestRecords
@@ -28,6 +30,7 @@ from ..syntax_tree import fold_name
 from .attribute_types import NewAttributes, choose_attributes, iter_summed
 from .decoder import RecordDecoder, add_attributes
 from .fidelity import Fidelity
+from .hidden_names import HiddenFields
 from .messages import (
     describe_unknown,
     iter_fault_warnings,
@@ -64,6 +67,7 @@ class FieldResolver:
         snapshots: Mapping[str, StreamSnapshot],
         spans: Mapping[str, TimeRange],
         select_latest: Callable[[], Mapping[str, LatestRecords]],
+        hidden: HiddenFields,
         executor: StatementExecutor,
     ) -> Statement:
         """Find the fields in the topics' snapshots, and return the statement with them.
@@ -80,6 +84,11 @@ class FieldResolver:
                 await executor.run(lambda _: self._find(whole, wider))
             finally:
                 release_snapshots(whole.values())
+        for topic, search in self._searches.items():  # A filter or a limit may keep the scan from the exact spelling.
+            paths = frozenset(search.list_unsearched())
+            if paths and isinstance(await hidden.search(topic, paths, spans[topic], executor), FieldPath):
+                prefer = partial(search.prefer_exact, snapshots[topic].scan_plan, spans[topic], is_exhaustive=True)
+                await executor.run(lambda _, prefer=prefer: prefer())
         with self.explain_errors():
             await executor.run(lambda _: self._rewrite(snapshots, spans))
             if mixed := {one: self._make_search(one) for one in self._searches if self._list_mixed_latest(one)}:

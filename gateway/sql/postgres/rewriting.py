@@ -45,6 +45,7 @@ _FUNCTIONS: Final = {
 }
 _JSONB: Final = re.compile(r"to_jsonb|jsonb_(agg|typeof|object_agg|strip_nulls|(array|build|extract)_\w+)")
 """The functions that do the same as their twins for `json`. Those that list keys would have to sort them."""
+_JSONB_BUILDERS: Final = re.compile("to_jsonb|jsonb_(agg|object_agg|build_array|build_object)")
 _ENDS: Final = {"first": "arg_min_null", "last": "arg_max_null"}
 """TimescaleDB's aggregates of a value and a time."""
 _LIKE_FUNCTIONS: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*": "not_ilike"}
@@ -87,6 +88,7 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
     for node in walk(tree):  # The walk descends into what a rewrite leaves in the node.
         is_changed |= _remove_collation(node)
         is_changed |= _remove_schema(node)
+        is_changed |= is_postgresql and _cast_to_jsonb(node)
         for item in get_nodes(node, "select_list"):
             is_changed |= _show_name(item) | _unnest_series(item, is_postgresql=is_postgresql)
         match node.get("class") or node.get("type"):
@@ -177,6 +179,15 @@ def _rewrite_function(node: Json) -> bool:
     node.update(function_name=other, qualified_name={"path": [other]})
     if other == "list":
         wrap(node, partial(make_call, "to_json"))
+    return True
+
+
+def _cast_to_jsonb(node: Json) -> bool:
+    """Keep the type of a call that builds `jsonb`. The rules recognize it by the length of its name in a cast."""
+    if not (_JSONB_BUILDERS.fullmatch(get_function(node)) and _rewrite_function(node)):
+        return False
+    wrap(node, partial(make_cast, type_name="JSON"))
+    get_node(node, "type_expr")["query_location_length"] = len("jsonb")
     return True
 
 
@@ -281,6 +292,8 @@ def _rewrite_type(node: Json) -> bool:
 
 def _rewrite_cast(node: Json, *, is_postgresql: bool) -> bool:
     kind, child = _get_cast_type(node), get_node(node, "child")
+    if kind == "name" and is_postgresql:
+        node["is_name"] = True  # Its type becomes VARCHAR, and a rule cuts it.
     if kind in _TEXT_TYPES:
         return _show_name(child) or _show_found_name(child)
     if kind == "list" and (elements := _read_array(child)) is not None:

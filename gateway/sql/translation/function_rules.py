@@ -60,6 +60,8 @@ def _get_size(cast: Call) -> int | None:
 
 
 def _cut_text(call: Call) -> str | None:
+    if "is_name" in call.node and not call.draft.listings:  # In the catalog, a topic's name may exceed 63 bytes.
+        return "decode(unhex(regexp_extract(hex(again($1::VARCHAR)), '^((?:..){0,63})(?:[^89AB]|$)', 1)))"
     size = _get_size(call) or int(call.name == "::CHAR")
     text = f"left(again($1::VARCHAR), {size})" if size else "again($1::VARCHAR)"
     if call.name == "::BPCHAR":
@@ -198,11 +200,22 @@ def _nest_document(call: Call) -> str | None:
     return f"to_json($1::JSON{'[]' * is_list})" if _is_document(column) else None
 
 
-def _print_jsonb(call: Call) -> str | None:
-    """Decode escapes, which only `json` keeps. The two types differ in the tree by the length of their text."""
+def _reads_jsonb(call: Call) -> bool:
+    """Tell `jsonb` from `json`. The two types differ in the tree by the length of their text."""
     inputs = [one for one, name in call.rewriter.types.trace(call.operands, "JSON", "::JSON") if name == "::JSON"]
-    is_binary = any(one.get("type_name") == "JSON" and one.get("query_location_length") == 5 for one in walk(inputs))
-    return r"if(contains($0, '\'), json($1)::VARCHAR, $0)" if is_binary else None
+    return any(one.get("type_name") == "JSON" and one.get("query_location_length") == 5 for one in walk(inputs))
+
+
+def _index_jsonb(call: Call) -> str | None:
+    """Read a scalar as an array of one element, which only `jsonb` does."""
+    read = "json_extract" + "_string" * (call.name == "->>")
+    is_whole = "$2 IN (0, -1) AND json_type($1) NOT IN ('ARRAY', 'OBJECT')"
+    return f"CASE WHEN {is_whole} THEN {read}($1, '$') ELSE {read}($1, $2) END" if _reads_jsonb(call) else None
+
+
+def _print_jsonb(call: Call) -> str | None:
+    """Decode escapes, which only `json` keeps."""
+    return r"if(contains($0, '\'), json($1)::VARCHAR, $0)" if _reads_jsonb(call) else None
 
 
 def _convert_row(call: Call) -> str:
@@ -336,6 +349,7 @@ _JSON_RULES: Final[tuple[Rule, ...]] = (
     Rule("json_object", f"{_ARRAY}.*", reject("json_object() takes no arrays. Use json_build_object().")),
     Rule("json_object json_array", None, _build_json),
     Rule("LAMBDA ->>", "(JSON|UNKNOWN) (VARCHAR|UNKNOWN)", _extract_json),
+    Rule("LAMBDA ->>", "JSON (SMALLINT|INTEGER|BIGINT)", _index_jsonb),
     Rule("LAMBDA", 2, lambda call: "json_extract($1, $2)" if call.node["syntax_type"] == "SINGLE_ARROW" else None),
     Rule("json_extract_path json_extract_path_text", rf"\S+( {TEXT})+", _extract_json),
     Rule("json_group_object", 2, lambda call: _replace_operands(call, "$1, again(to_json($2))")),

@@ -50,6 +50,18 @@ def _convert(call: Call, template: str, operands: list[Json] | None = None) -> J
     )
 
 
+def _guard_product(call: Call) -> str | None:
+    """Reject a rounded product of integers, one of which is a double only because it was described as one."""
+    for at, name in enumerate(get_text(one, "identifier") for one in call.operands):
+        value, dialect = call.draft.inputs.parameters.get(name), call.draft.dialect
+        is_whole = dialect and name in dialect.untyped and isinstance(value, float) and value.is_integer()
+        if is_whole and re.fullmatch(f"{INTEGER}|HUGEINT", call.types[1 - at]):
+            differs = f"$0::HUGEINT <> $1::HUGEINT * $2::HUGEINT OR abs(${at + 1}) >= 2 ^ 53"
+            advice = "The product is beyond 2^53 and would be rounded. Cast the parameter to bigint or to float8."
+            return guard(f"CASE WHEN abs($0) BETWEEN 2 ^ 53 AND 2 ^ 63 THEN {differs} END", advice)
+    return None
+
+
 def _warn_of_fraction(call: Call) -> None:
     cause = "A division of integers keeps its fraction here, whereas PostgreSQL truncates it"
     remedy = "For PostgreSQL's results, run SET postgres_dialect = postgresql. To truncate this one, write // for /."
@@ -192,6 +204,7 @@ def _narrow_series(call: Call) -> str | None:
 
 RULES: Final = (
     Rule("/", f"{INTEGER} {INTEGER}", _warn_of_fraction, DUCKDB),
+    Rule("*", 2, _guard_product, DUCKDB),
     Rule("+ - * /", "SMALLINT INTEGER|INTEGER SMALLINT", lambda call: f"again($1::INTEGER {call.name} $2::INTEGER)"),
     Rule("/", f"{_WHOLE} {_WHOLE}", _divide_integers),
     Rule("+ - *", _INEXACT, _correct_digits),

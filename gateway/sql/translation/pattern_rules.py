@@ -21,6 +21,7 @@ _CLASSES: Final = {
 _ESCAPES: Final = {r"\b": r"\x08", r"\B": r"\\", r"\e": r"\x1b", r"\Z": r"\z"}
 _ESCAPE: Final = r"\\(?:x[0-9a-fA-F]++|u[0-9a-fA-F]{4}|.)"
 _TOKEN: Final = re.compile(rf"(?s){_ESCAPE}|(\[\^?+)(\]?+(?>\[:\w+:\]|\\.|[^]])*+\]?)|\(\?(?!:|i\)).")
+_ATOM: Final = re.compile(rf"(?s)(\((?:\?:)?|\\0[0-7]{{,2}}|{_TOKEN.pattern[4:]}|.)([*+?]|\{{\d+,?\d*\}}|)")
 _MEMBER: Final = re.compile(rf"(?s){_ESCAPE}|\[:\w+:\]|\[[.=]|\[:[<>]|[()|]")
 _UNSUPPORTED: Final = re.compile(r"\\[yYmMW1-9]|\(\?.|\[[.=]|\[:[<>]")
 _FLAT_GROUP: Final = re.compile(r"(^\(\?i\)|^|\((?>\?:)?+)([^()]*+)(?=\)|$)")
@@ -69,6 +70,33 @@ def _build_pattern(call: Call, flags: str) -> str:
     return f"{pattern} || left($2::VARCHAR, 0)"  # The operand may be null, or a parameter that must stay.
 
 
+def _reverse(text: str, start: str) -> str:
+    """Translate a greedy pattern into one for reversed text, with `start` in place of its anchors at the start."""
+    anchors, groups = {"^": start, r"\A": start, "$": "^", r"\Z": "^"}, [""]
+    for atom, *_, count in _ATOM.findall(text.removeprefix("(?i)")):
+        if atom[0] == "(":
+            groups.append("")
+        else:
+            own = groups.pop() if atom == ")" and groups[1:] else anchors.get(atom) or _TOKEN.sub(_translate, atom)
+            groups[-1] = (atom if atom == "|" else f"(?:{own}){count}") + groups[-1]
+    return groups[0]
+
+
+def _test_longer(text: str, own: str, flags: str) -> str:
+    """Return SQL for whether a match could be longer. In reversed text, the leftmost match to its start is longest."""
+    options = "(?si)" if "i" in flags or text.startswith("(?i)") else "(?s)"
+    first, later = (quote_literal(f"{options}(?:{_reverse(text, one)})$") for one in ("$", r"\b\B"))
+    find = f"regexp_extract_all(_text, {quote_literal(f'{options}.*?({own})')}"
+    ends = f"list_transform({find})[:{-1 if 'g' in flags else 1}], lambda _part: length(_part))"
+    facts = f"{{steps: {ends}, found: {find}, 1), back: array_to_string(list_reverse(string_split(_text, '')), '')}}"
+    size, before = "length(_all['found'][_at])", "list_transform(_all['steps'][:_at - 1], lambda _n: greatest(_n, 1))"
+    start = f"(coalesce(list_sum({before}), 0)::BIGINT + _step - {size})"
+    inner = f"regexp_extract(left(_all['back'], -{start}), {later})"
+    is_short = f"length(if(_at = 1 AND _step = {size}, regexp_extract(_all['back'], {first}), {inner})) > {size}"
+    test = f"len(list_filter(_all['steps'], lambda _step, _at: {is_short})) > 0"
+    return f"list_transform(list_transform([$1::VARCHAR], lambda _text: {facts}), lambda _all: {test})[1]"
+
+
 def _guard_length(call: Call, flags: str, template: str) -> str:
     """Fail if a later alternative or an optional group gives a longer match, or a shorter one in a lazy pattern."""
     if (text := read_constant(call, 2)) is None:
@@ -85,8 +113,13 @@ def _guard_length(call: Call, flags: str, template: str) -> str:
         if len(variants) > ALTERNATIVES_MAX:
             raise InvalidQueryError(f"The pattern has over {ALTERNATIVES_MAX} choices. Use regexp_extract().")
     find = f"regexp_extract{'_all' * ('g' in flags)}($1, '(?s{flags.replace('g', '')})' || {{}})".format
-    order = "<" if re.search(r"[*+?}]\?", _TOKEN.sub("_", text)) and not bars[0] else ">"
+    is_lazy = re.search(r"[*+?}]\?", _TOKEN.sub("_", text))
+    order = "<" if is_lazy and not bars[0] else ">"
     tests = [f"{find(quote_literal(f'{one}|{own}'))} {order} {find(quote_literal(own))}" for one in variants]
+    if not is_lazy and (
+        re.search(r"\)[*+{]", own) or (variants and ")" in own and len(re.findall(r"\)|[^(][*+?]", own)) > 1)
+    ):
+        tests = [_test_longer(text, own, flags)]  # A variant changes only one choice, and in all repetitions alike.
     advice = "The pattern has matches of several lengths. Put the longer alternative first, or use regexp_extract()."
     return guard(" OR ".join(tests), advice, template) if tests else template
 

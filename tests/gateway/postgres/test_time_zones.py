@@ -153,10 +153,13 @@ async def test_the_dates_of_a_materialized_view_are_not_shifted(tmp_path):
     async with view_node(tmp_path) as node:
         await write_times(node)
         await node.close_before(0, "e")
-        await node.define('SELECT _ts, _ts::date AS "Day", date(_ts) + 0 AS d, year(_ts::date) AS y FROM e')
+        await node.define(
+            'SELECT _ts, _ts::date AS "Day", date(_ts) + 0 AS d, year(_ts::date) AS y,'
+            " make_date(year(_ts), month(_ts), day(_ts)) AS made, _ts::date + INTERVAL 1 hour AS early FROM e"
+        )
         await node.catch_up()
         count = sum(one.day == 29 for one in TIMES)
-        for name, form in (("day", "{}::date"), ("d", "{}")):
+        for name, form in (("day", "{}::date"), ("d", "{}"), ("made", "{}"), ("early", "{}::date")):
             text = f"SELECT count(*) FROM v WHERE y > 0 AND {form} = '2023-10-29'"
             assert (await query(node, text.format(name), "UTC"))[0] == [(count,)]
             with pytest.raises(InvalidQueryError, match="AT TIME ZONE 'UTC'"):

@@ -61,6 +61,13 @@ async def check_values(uri, *, is_postgresql):
     assert repr([*row]) == repr([8, 3, Decimal(14)] if is_postgresql else [8.0, 3.5, 14.0])
     if is_postgresql:
         assert [*await described.fetchrow("SELECT abs($1), to_json($2::int)", -1.5, 1)] == [1.5, "1"]
+    else:
+        for item, factor in (("id * $1", 1), ("$1 * sum(id) > 0", -3), ("qty * $1", BIG)):
+            with pytest.raises(asyncpg.PostgresError, match="bigint"):
+                await described.fetchval(EVENTS.format(item), factor)
+        text = EVENTS.format("id * $1::bigint, id * $2::float8, id * $3, (id - 1) * $4, qty * $5") + " GROUP BY ALL"
+        assert [*await described.fetchrow(text, 3, 1, 0.5, 2, 2)] == [3 * BIG, BIG - 1, BIG / 2, 2 * BIG - 2, 14]
+        assert await described.fetchval(EVENTS.format("rank() OVER (ORDER BY qty * $1)") + " LIMIT 2 * $2", 2, 1) == 1
     await described.close()
 
 

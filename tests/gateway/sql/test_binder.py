@@ -146,6 +146,8 @@ async def test_a_name_that_only_old_records_have_never_reads_another_case(tmp_pa
         with patch.object(hidden_names, "find_any_path", side_effect=AssertionError):
             assert await topics.rows("SELECT max(q) FROM declared") == [(3,)]
         for _ in range(2):
+            assert await topics.rows("SELECT max(p) FROM t WHERE _offset > 70") == [(None,)]
+            assert await topics.rows("SELECT p FROM t ORDER BY _ts DESC LIMIT 1") == [(None,)]
             assert await topics.rows("SELECT max(p), max(q) FROM t") == [(1, 3)]
             assert await topics.rows("SELECT q FROM t ORDER BY _ts LIMIT 1") == [(3,)]
             assert await topics.rows("SELECT median(q) FROM t WHERE q > 1") == [(3,)]

@@ -72,3 +72,15 @@ SELECT sum(id) OVER (ORDER BY extract(epoch FROM _ts) RANGE 3600 PRECEDING) FROM
 SELECT rank() OVER (ORDER BY sqrt(n)) FROM t
 SELECT rank() OVER (ORDER BY (s || ' ')::char) FROM t -- rejected
 SELECT id::smallint, sqrt(id), substr(s, 1, id::int), row_number() OVER (PARTITION BY split_part(s, ' ', id::int) ORDER BY id) FROM t ORDER BY 1
+SELECT repeat(s, 9)::name, repeat('é', 40)::name, repeat('a', 63)::name, id::name, 'x'::name FROM t ORDER BY t.id
+SELECT '1'::jsonb->0, '1'::jsonb->1, '"a"'::jsonb->>-1, 'null'::jsonb->0, 'null'::jsonb->>0, '1'::json->0, '{}'::jsonb->0
+SELECT doc::jsonb->'a'->0, doc::jsonb->'l'->0->>0, doc::json->'a'->0, to_jsonb(n)->0, jsonb_build_array(n)->0->0 FROM t ORDER BY id
+SELECT jsonb_agg(id ORDER BY id)->0->0, jsonb_agg(DISTINCT tag) FROM t
+SELECT regexp_replace('abcde', '(a|[a]b)(b|c|[c]de)', '') -- rejected
+SELECT regexp_replace('abcd', '(a|[a]b)(|[c]d|b)(b|)', '') -- rejected
+SELECT substring('éaabc' FROM '(?:a|[a]b|c)+') -- rejected
+SELECT regexp_replace('c é aabc', '(a|[a]b|c)+', '-', 'g') -- rejected
+SELECT regexp_replace('aabab', '^a*(ab){0,2}', '') -- rejected
+SELECT regexp_replace(s, '(^|\s)(l|w|k)(\w|$)+', '-', 'gi'), substring(s FROM '\d+(?:\.\d+)?(?:%|$)'), regexp_replace(s, '(l|o)*', '', 'g') FROM t ORDER BY id
+SELECT regexp_match(max(s), '(?i)(é|t)+ (à|a)'), regexp_split_to_array((SELECT 'a, b;c'), '(,|;)( )*'), substring('xab' FROM '(?:a|^[a]b)+') FROM t
+SELECT count(*) FROM t WHERE tag = 'a'::name
