@@ -1,15 +1,12 @@
 """Sets of times, as sorted and disjoint half-open ranges in milliseconds. Pure."""
 
 from collections.abc import Iterable
-from typing import Final
 
-from sharding.api.materialized import Ranges, TimeGrid
+from sharding.api.materialized import RANGES_MAX, Ranges, TimeGrid
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
 from .step_sql import END_MS, FIRST_MS
 from .time_grids import find_window_end, round_down
-
-RANGES_MAX: Final = 64
 
 
 def merge_ranges(ranges: Iterable[tuple[int, int]], count_max: int = RANGES_MAX) -> Ranges:

@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 import numpy as np
 from msgspec.structs import astuple, replace
 
-from sharding.api.materialized import QueryKind, Ranges, StepQuery, Tally, ViewDefinition, ViewPosition
+from sharding.api.materialized import RANGES_MAX, QueryKind, Ranges, StepQuery, Tally, ViewDefinition, ViewPosition
 from store.model.blocks import Block, Int64Array
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
-from .range_sets import RANGES_MAX, cover_windows, merge_ranges
+from .range_sets import cover_windows, merge_ranges
 from .step_sql import END_MS, FIRST_MS
 from .time_grids import find_window_end, round_down
 

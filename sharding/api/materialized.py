@@ -17,6 +17,7 @@ ZONE_PREFIX: Final = "-- timesplit_step_zone "
 ZONE_MIN_FORMAT: Final = 9
 Ranges = tuple[tuple[int, int], ...]
 """Sorted and disjoint half-open time ranges."""
+RANGES_MAX: Final = 64
 
 
 class QueryKind(StrEnum):
@@ -172,6 +173,10 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     def list_missed(self) -> Ranges:
         """Return ranges that cover the missed events. Before data format 9, only their extremes are known."""
         return self.missed_ranges or (((self.missed.first_ms, self.missed.end_ms),) if self.missed.count else ())
+
+    def drop_hints(self) -> ViewPosition:
+        """Remove the fields of data format 9 that only narrow the work of `__current`."""
+        return msgspec.structs.replace(self, missed_ranges=(), deleted_count=0, deleted_before_ms=TIMESTAMP_MS_MIN)
 
     @property
     def has_started(self) -> bool:

@@ -11,7 +11,7 @@ from msgspec.structs import astuple, replace
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
 from ..api.backups import RESTORED_NAMES_MAX, SavedView
-from ..api.materialized import Lookup, Tally, ViewDefinition, ViewPosition
+from ..api.materialized import RANGES_MAX, Lookup, Tally, ViewDefinition, ViewPosition
 from ..errors import InvalidRequestError
 
 RESTORED: Final = (
@@ -47,6 +47,13 @@ def save_view(
     return saved if position.offsets_epoch == own.offsets_epoch else saved.bind(b"")
 
 
+def needs_format_9(saved: SavedView) -> bool:
+    """Return whether data format 8 would lose a part of the query, of the position or of a warning."""
+    query, position = saved.query, saved.position
+    fields = saved.lookups, saved.lookup_sources, query.grid.needs_format_9, query.column_gaps, query.null_ranges
+    return any((*fields, position.partial_offsets, position.resumed_offsets, position.incomplete != Tally()))
+
+
 def restore_definition(saved: SavedView, source_id: bytes, owner: str) -> ViewDefinition:
     """Return a suspended definition. Raises: InvalidRequestError."""
     if not _is_valid(saved):
@@ -79,6 +86,7 @@ def _is_valid(saved: SavedView) -> bool:
     times += [ms for one in tallies for ms in (one.first_ms, one.end_ms)]
     ranges = [*query.column_gaps.items(), *query.null_ranges.items()]
     times += [ms for _, spans in ranges for one in spans for ms in one]
+    times += (missed := [ms for one in position.missed_ranges for ms in one])
     texts = saved.text, saved.source, *saved.other_sources, *saved.indirect_sources, query.time_column, *query.columns
     texts += (grid.zone, repr(ranges), *saved.lookups, *saved.lookup_sources)
     return (
@@ -86,5 +94,7 @@ def _is_valid(saved: SavedView) -> bool:
         and all(TIMESTAMP_MS_MIN <= one <= TIMESTAMP_MS_MAX for one in times)
         and len(" ".join(texts)) <= CHARACTERS_MAX
         and len(saved.other_sources) <= RESTORED_NAMES_MAX
+        and len(position.missed_ranges) <= RANGES_MAX
+        and missed == sorted(missed)
         and len(offsets) <= OFFSETS_MAX
     )

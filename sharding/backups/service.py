@@ -67,7 +67,7 @@ from ..topics.configs import get_config, is_compacted, is_restoring, makes_runs
 from .batches import LogBatch, cover_offsets
 from .checks import check_not_restoring
 from .hidden_events import HiddenEventReader, find_first_event_offset
-from .materialized import restore_definition, save_view
+from .materialized import needs_format_9, restore_definition, save_view
 from .sealed_ticks import SealedTicks
 from .sources import restore_channels, restore_records, save_sources
 from .spread_hidden_events import SpreadHiddenEvents
@@ -297,10 +297,12 @@ class BackupService:
 
     async def load_view(self, name: str, saved: SavedView, owner: str, restore_id: str = "") -> None:
         """Make a topic a suspended materialized view. The position's offsets are kept if it has the source's id."""
-        is_newer = saved.lookups or saved.lookup_sources
-        is_newer = is_newer or saved.query.grid.needs_format_9 or saved.position.partial_offsets
-        if not await self._formats.wait_for_format(ZONE_MIN_FORMAT if is_newer else MATERIALIZED_MIN_FORMAT):
+        if not await self._formats.wait_for_format(
+            ZONE_MIN_FORMAT if needs_format_9(saved) else MATERIALIZED_MIN_FORMAT
+        ):
             raise InvalidRequestError("Materialized views cannot be restored until all nodes are upgraded.")
+        if not (is_upgraded := await self._formats.wait_if_supported(ZONE_MIN_FORMAT)):
+            saved = msgspec.structs.replace(saved, keeps_fractions=False, position=saved.position.drop_hints())
         record = await self._find_restoring_topic(name, restore_id)
         shard, _ = self._find_led_partition(record, 0)
         if record.partition_count != 1 or "schema" not in record.configs or is_compacted(record.configs):
@@ -312,7 +314,7 @@ class BackupService:
         command = ReplaceViewDefinition(record.topic_id, restore_definition(saved, source_id, owner))
         if isinstance(result := await self._changes.submit(command, may_repeat=True), ShardingError):
             raise result
-        is_marked = saved.position.has_started and await self._formats.wait_if_supported(ZONE_MIN_FORMAT)
+        is_marked = saved.position.has_started and is_upgraded
         position = msgspec.structs.replace(saved.bind(source_id).position, is_restored=is_marked)
         await shard.submit(SetViewPosition(record.topic_id, position))
 

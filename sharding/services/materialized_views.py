@@ -9,7 +9,6 @@ from uuid import UUID
 import anyio.to_thread
 from msgspec.structs import replace
 
-from store.model.events import TIMESTAMP_MS_MIN
 from store.records.batches import time_bounds, validate_batch
 from store.runs.manifest import SplitManifest
 
@@ -162,7 +161,7 @@ class ShardStepWriter:
         if not chain.newest.is_admitting:
             raise HandingOverError("The materialized view is between two splits.")
         if not self._access.may_use(ZONE_MIN_FORMAT):
-            position = replace(position, missed_ranges=(), deleted_count=0, deleted_before_ms=TIMESTAMP_MS_MIN)
+            position = position.drop_hints()
         if batches and shard.is_clock_due(now_ms):
             shard.append_clock(now_ms)
         with shard.one_entry():

@@ -8,10 +8,14 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from gateway.materialized.errors import BlockedError
 from sharding.access.interfaces import AclFilter
-from sharding.errors import InvalidTopicError
+from sharding.api.materialized import Tally
+from sharding.backups import service
+from sharding.cluster import format_version
+from sharding.errors import InvalidRequestError, InvalidTopicError
 from sharding.topics import materialized_rules
 from store.model.events import TIMESTAMP_MS_MIN, Record
 from tests.gateway.materialized.test_declarations import WEEK_MS, compute, group, produce
@@ -375,3 +379,27 @@ async def test_a_declared_source_keeps_its_history_limit_and_a_fraction_still_bl
         await one.write((500, {"a": 1.5}), topic="p")
         with pytest.raises(BlockedError, match="fraction"):
             await compute(one, name="w")
+
+
+async def test_a_restore_bounds_the_missed_ranges_and_stores_nothing_of_a_newer_format(tmp_path, monkeypatch):
+    async with cluster(tmp_path, SUMS) as (_, one):
+        await advance(one, 2_000, (200, 1))
+        saved = await one.node.backups.read_view("v")
+
+        async def load(name, **changes):
+            await one.create_source(name, partitions=1, configs={"restoring": "true"})
+            await one.node.backups.load_view(name, replace(saved, position=replace(saved.position, **changes)), "")
+            position = await one.position(name)
+            assert position.missed.count == 1
+            return one.node.materialized.list_definitions()[name].keeps_fractions, position.missed_ranges
+
+        for at, ranges in enumerate([[(2 * n, 2 * n + 1) for n in range(65)], [(0, 1 << 63)], [(5, 6), (1, 2)]]):
+            with pytest.raises(InvalidRequestError, match="invalid"):
+                await load(f"invalid{at}", missed_ranges=tuple(ranges))
+        assert await load("new") == (True, ((START_MS, START_MS + 1_000),))
+        monkeypatch.setattr(service, "ZONE_MIN_FORMAT", 99)
+        monkeypatch.setattr(format_version, "FORMAT_WAIT_S", 0)
+        assert await load("old") == (False, ())
+        for name, value in ("incomplete", Tally(0, 1, 2)), ("resumed_offsets", (1, 0)):
+            with pytest.raises(InvalidRequestError, match="upgraded"):
+                await load(name, **{name: value})
