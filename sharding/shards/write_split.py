@@ -154,6 +154,7 @@ class WriteSplit:
         "greatest_ms",
         "is_admitting",
         "last_append_ms",
+        "late_end",
         "least_ms",
         "log_start",
         "newest_sent",
@@ -202,6 +203,8 @@ class WriteSplit:
         self.record_count = 0
         self.target: SplitTarget | None = None
         self.closed_ms = 0
+        # The end of the last batch with a late event. It only schedules a tick, so checkpoints omit it.
+        self.late_end = 0
 
         # Admission.
         self.next_offset = inherited.next_offset
@@ -266,6 +269,8 @@ class WriteSplit:
         self._advance(append, base_offset + header.last_offset_delta + 1)
         if append.least_ms < self.least_ms:
             self.least_ms = append.least_ms
+        if append.least_ms <= self.fence_ms:
+            self.late_end = self.committed_offset
         if greatest_ms > self.split_greatest_ms:
             self.split_greatest_ms = greatest_ms
         if not header.attributes & TRANSACTIONAL:

@@ -131,6 +131,8 @@ class Timekeeper:
         self._lifted_until_ms: dict[bytes, int] = {}
         # By topic id, on the monotonic clock: when a spread stream was first and last found to be held.
         self._held_ms: dict[bytes, tuple[int, int]] = {}
+        # By topic id: the last tick, and the monotonic time at which late events were first found beyond its cut.
+        self._late_since_ms: dict[bytes, tuple[int, int]] = {}
         # By topic id: channels with a watermark up to this no longer hold, and the value that a release would set.
         self._released_ms: dict[bytes, int] = {}
         self._releasable_ms: dict[bytes, int] = {}
@@ -536,14 +538,23 @@ class Timekeeper:
         target_ms = max((ms for ms in allowed if ms is not None), default=None)
         if target_ms is None or target_ms > previous.watermark_ms:
             return target_ms
-        # No new event advances the watermark. A step of 1 ms makes late events final, if a tick was requested or all
-        # partitions are idle.
+        # No new event advances the watermark. A step of 1 ms makes late events final, if a tick was requested, all
+        # partitions are idle, or the events have waited as long as that would take.
         has_late = _is_reached(previous, partitions) and not _covers(previous, partitions)
-        if not requests and not (is_all_idle and has_late):
+        if not requests and not (is_all_idle and has_late) and not self._has_overdue_events(progress, previous):
             return None
         if source_hold is not None and not source_hold.allows_step(previous.watermark_ms, is_requested=bool(requests)):
             return None
         return compute_step_watermark(previous.watermark_ms, topic.rule, now_ms)
+
+    def _has_overdue_events(self, progress: TopicProgress, previous: Tick) -> bool:
+        """Return whether late events have waited for `idle.ms`. Steps are this rare because they use up lateness."""
+        if previous.covers([one.late_end for one in progress.partitions]):
+            return False
+        topic, now_ms = progress.topic, self._monotonic_ms()
+        if (since := self._late_since_ms.get(topic.topic_id)) is None or since[0] != previous.number:
+            since = self._late_since_ms[topic.topic_id] = previous.number, now_ms
+        return now_ms - since[1] >= topic.rule.idle_ms
 
     def _follow_position(self, progress: TopicProgress, previous: Tick, requests: Sequence[TickRequest]) -> int | None:
         """Choose the watermark of a materialized view. Its position holds it as an edge would, with the same margin."""
@@ -637,6 +648,7 @@ class Timekeeper:
         self.deferral.turns_ms.pop(topic_id, None)
         self._held.discard(topic_id)
         self._held_ms.pop(topic_id, None)
+        self._late_since_ms.pop(topic_id, None)
         self._progress.leases.forget(topic_id)
         self._releasable_ms.pop(topic_id, None)
 

@@ -34,6 +34,7 @@ from ..watermark_holds import RecoveryHolds
 from .calls import StreamCalls, TopicRequest
 
 POLL_TIMEOUT_MS: Final = 2_000
+LATE_END_MIN_FORMAT: Final = 9
 
 
 class PartitionProgress(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
@@ -57,6 +58,7 @@ class PartitionProgress(msgspec.Struct, array_like=True, frozen=True, kw_only=Tr
     record_count: int
     split_end: int | None
     was_compacted: bool
+    late_end: int = 0
 
 
 class ProgressRequest(TopicRequest, frozen=True):
@@ -270,8 +272,11 @@ class ProgressReader:
         ends = [ms for ms in (unavailable_ms, self._clock_set_ms) if ms is not None]
         available_ms = monotonic_ms - max(ends) if ends else None
         report = _describe_shard(local.topic, shard, request.split_number, 0, now_ms)
+        partitions = {at: _limit_idle(one, available_ms) for at, one in report.partitions.items()}
+        if not self._node.may_use(LATE_END_MIN_FORMAT):
+            partitions = {at: msgspec.structs.replace(one, late_end=0) for at, one in partitions.items()}
         return ShardProgress(
-            partitions={at: _limit_idle(one, available_ms) for at, one in report.partitions.items()},
+            partitions=partitions,
             has_leader=report.has_leader,
             available_ms=available_ms,
             hold=None if self._holds is None else self._holds.current(local.topic),
@@ -308,6 +313,7 @@ def _describe_shard(
                 record_count=split.record_count,
                 split_end=None if split_number is None else _find_split_end(chain, split_number),
                 was_compacted=bool(shard.find_compacted_end(topic.topic_id, number)),
+                late_end=min(split.late_end, chain.stable_end),
             )
     return ShardProgress(partitions=partitions, has_leader=shard.group.leader_id is not None)
 

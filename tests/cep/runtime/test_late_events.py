@@ -176,3 +176,16 @@ async def test_the_statement_for_a_compacted_table_joins_it(make_topics):
     query = {"q": f"SELECT x, x_right FROM {one.name}_{one.table} ORDER BY x"}
     expected = [{"x": 1, "x_right": 7}, {"x": 2, "x_right": None}]
     await until_true(lambda: one.node.post_json("/api/v1/sql", query)["rows"] == expected)
+
+
+async def test_an_alert_is_published_while_only_late_events_keep_arriving(make_topics):
+    one = make_topics("behind", schema={"x": "long"}, configs={"idle.ms": "1000"})
+    app = faust.App(one.name, broker=f"kafka://{one.node.kafka}", topic_partitions=1)
+    cep.merge(app, one.table, reports=False).filter(cep.col("x") > 1).to(f"{one.name}_out", include_late=True)
+    await one.send(one.table, (10, "a", 2), tick=10)
+    await one.send(one.table, (5, "a", 3))
+    alerted = asyncio.ensure_future(one.run(app, [2, 3], "x"))
+    while not alerted.done():
+        await one.send(one.table, (5, "a", 1))
+        await asyncio.wait([alerted], timeout=0.1)
+    await alerted

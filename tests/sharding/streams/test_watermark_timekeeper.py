@@ -458,3 +458,19 @@ async def test_ticks_include_an_added_partition_even_after_a_checkpoint() -> Non
     assert await node.shard.submit(TickCommand(TOPIC, 2, 200, (0, 0), 0)) is False
     assert await node.shard.submit(TickCommand(TOPIC, 2, 200, (0, 0, 0), 0)) is True
     assert await node.shard.submit(WidenTicks(b"?" * 16, 3)) is None
+
+
+@pytest.mark.parametrize(("time_ms", "step_count"), [(6900, 3), (6901, 0)])
+async def test_a_stalled_watermark_steps_once_per_idle_period_only_for_late_events(time_ms, step_count) -> None:
+    node = StreamNode(MemoryDisk())
+    node.add_topic(schema=SCHEMA, lateness_ms="100", idle_ms="200", tick_ms="10")
+    await node.open_splits()
+    async with running(node) as keeper:
+        for partition in range(2):
+            await node.append(partition, [7000])
+        await tick_number(node, keeper, 1)
+        for sent_ms in [time_ms] * 12 + [6950] * 12:
+            await node.append(1, [sent_ms])
+            await advance_time(node, 50)
+        assert keeper.last_tick(TOPIC).watermark_ms == 6900 + step_count
+        assert keeper.last_tick(TOPIC).covers([1, 13]) == bool(step_count)
