@@ -8,14 +8,12 @@ from itertools import zip_longest
 from typing import Final, TypeVar, cast
 
 import anyio.to_thread
-import numpy as np
 
 from sharding.api.consistency import Finality
 from sharding.api.materialized import Ranges, StepQuery
 from sharding.api.streams import ResultMetadata, StreamApi, StreamSnapshot
 from sharding.streams.as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_query_token
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError
-from store.index.filtered_source import FilteredSource, get_stored
 from store.inspection.topic_warnings import TopicWarning
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
@@ -85,22 +83,13 @@ class SourceReader:
             return await (_run(select) if is_small else anyio.to_thread.run_sync(select))
 
     async def find_deleted(self, ranges: Ranges) -> Ranges:
-        """Cover the windows of these ranges that have lost events to DeleteRecords. Only a replica knows the times."""
+        """Cover the windows of these ranges that have lost events to DeleteRecords."""
         whole = TimeRange(first_ms=ranges[0][0], end_ms=ranges[-1][1])
         snapshot = await self._stream.take_snapshot(whole, finality=Finality.NO_ATTRIBUTES)
-
-        def scan() -> Generator[tuple[int, int]]:
-            stored = [get_stored(one) for one in snapshot.scan_plan.sources if isinstance(one, FilteredSource)]
-            spans = (TimeRange(first_ms=first_ms, end_ms=end_ms) for first_ms, end_ms in ranges)
-            for block in (block for span in spans for one in stored for block in one.blocks(span, ())):
-                if len(times := block.timestamps[block.offsets < np.take(snapshot.deleted_ends, block.partitions)]):
-                    yield int(times.min()), int(times.max()) + 1
-
+        spans = [TimeRange(first_ms=first_ms, end_ms=end_ms) for first_ms, end_ms in ranges]
         with _use(snapshot):
-            if snapshot.list_deleted_splits is None:
-                return ranges
-            splits = [(one.first_ms, one.end_ms) for one in snapshot.list_deleted_splits() if not one.is_empty]
-            return await anyio.to_thread.run_sync(lambda: cover_windows(self._query.grid, [*splits, *scan()]))
+            found = await snapshot.find_deleted(spans) if snapshot.find_deleted else spans
+        return cover_windows(self._query.grid, ((one.first_ms, one.end_ms) for one in found))
 
     async def find_warnings(self, span: TimeRange, firsts: Sequence[int]) -> Sequence[TopicWarning]:
         """Return the warnings about the events of a range, from the offsets `firsts` on if there are any."""

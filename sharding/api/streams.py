@@ -238,8 +238,8 @@ class StreamSnapshot:
     """For each partition, the offset below which a client has deleted the records, or `after` hides them."""
     prefix: LogPrefix | None = None
     """Set if the snapshot has the whole topic."""
-    list_deleted_splits: Callable[[], Sequence[TimeRange]] | None = None
-    """Returns the times of wholly deleted splits. If it is set, the sources' filters hide all other deleted events."""
+    find_deleted: Callable[[Sequence[TimeRange]], Awaitable[Sequence[TimeRange]]] | None = None
+    """Returns ranges that cover the events which clients have deleted within these."""
 
 
 class StreamApi(Protocol):

@@ -198,6 +198,7 @@ class ClusterStream(TopicStream):
             lambda _: None,
             partial(self._status.find_warnings, self._local, read, consistency),
             deleted_ends=point.first_offsets,
+            find_deleted=read.find_deleted,
             prefix=self._find_prefix(read) if (span, after, consistency) == (ALL_TIME, None, LINEARIZABLE) else None,
         )
 

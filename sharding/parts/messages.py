@@ -73,8 +73,15 @@ class LocateTimes(msgspec.Struct, array_like=True, frozen=True, tag=6):
     span: TimeRange
 
 
+class FindDeleted(msgspec.Struct, array_like=True, frozen=True, tag=7):
+    """Returns the result of `streams.deleted_times.find_deleted_times`. It needs `FIND_DELETED_MIN_FORMAT`."""
+
+    spans: Sequence[TimeRange]
+
+
 LOCATE_TIMES_MIN_FORMAT: Final = 9
-Operation = ReadEvents | Aggregate | FindOffsets | CountEvents | FindMistyped | LocateTimes
+FIND_DELETED_MIN_FORMAT: Final = 9
+Operation = ReadEvents | Aggregate | FindOffsets | CountEvents | FindMistyped | LocateTimes | FindDeleted
 
 
 class Extent(msgspec.Struct, array_like=True, frozen=True):

@@ -26,8 +26,9 @@ from store.query.remote_source import read_event_keys
 from store.query.time_attributes import locate_times
 
 from ..streams.consistency_levels import ReadableSnapshot
+from ..streams.deleted_times import find_deleted_times
 from ..streams.stream import compute_offset_spans
-from .messages import Aggregate, CountEvents, Extent, FindOffsets, LocateTimes, PartResponse, ReadEvents
+from .messages import Aggregate, CountEvents, Extent, FindDeleted, FindOffsets, LocateTimes, PartResponse, ReadEvents
 from .query_codec import decode_aggregate_query, decode_events_query, encode_batches
 
 if TYPE_CHECKING:
@@ -90,7 +91,9 @@ class EventPages:
 
 
 def execute(
-    found: ReadableSnapshot, span: TimeRange, operation: Aggregate | FindOffsets | CountEvents | LocateTimes
+    found: ReadableSnapshot,
+    span: TimeRange,
+    operation: Aggregate | FindOffsets | CountEvents | LocateTimes | FindDeleted,
 ) -> PartResponse:
     """Execute an operation with a single response. `span` is the time range of the snapshot."""
     plan = replace(found.view.reading, counts=PlanCounts())
@@ -101,6 +104,8 @@ def execute(
                 return PartResponse(data=b"", has_more=True, counts=plan.counts, missing_schemas=())
         case LocateTimes():
             data = msgspec.msgpack.encode(locate_times(plan, operation.name, operation.values, operation.span))
+        case FindDeleted():
+            data = msgspec.msgpack.encode(find_deleted_times(found.view, operation.spans))
         case FindOffsets():
             data = msgspec.msgpack.encode(compute_offset_spans(found.view, span))
         case CountEvents(span=counted):

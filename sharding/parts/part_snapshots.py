@@ -189,6 +189,7 @@ class PartSnapshots:
         )
         return QuerySnapshot(
             historic=historic,
+            splits=splits,
             live=others,
             offsets=ends,
             deleted_ends=firsts,

@@ -34,6 +34,7 @@ from .messages import (
     READ_PART,
     READ_POSITIONS,
     READ_STATUS,
+    FindDeleted,
     FindMistyped,
     InspectionValue,
     OpenedRead,
@@ -171,6 +172,10 @@ class PartServer:
             with scan[0].share() as pin:
                 return await self._read_page(local, pin, key, scan[1], operation)
         cached = self._snapshots.pop(key)
+        if isinstance(operation, FindDeleted) and part.until is None:
+            # The read point would omit wholly deleted partitions. This replica applies its own deletions instead.
+            cached = None
+            point = msgspec.structs.replace(point, first_offsets=[0] * len(point.end_offsets), is_reused=False)
         with cached[0].share() if cached else local.history.pin() as pin:
             found = cached[1] if cached else await self._parts.take(local, point, part)
             pin.narrow()

@@ -40,12 +40,14 @@ from ..streams.missing_schemas import LISTED_MAX
 from ..streams.query_snapshots import overlaps
 from ..streams.stream import StreamFactory
 from .messages import (
+    FIND_DELETED_MIN_FORMAT,
     LOCATE_TIMES_MIN_FORMAT,
     READ_PART,
     USER_MIN_FORMAT,
     Aggregate,
     CountEvents,
     Extent,
+    FindDeleted,
     FindMistyped,
     FindOffsets,
     LocateTimes,
@@ -274,6 +276,12 @@ class TopicRead:
         found = [msgspec.msgpack.decode(one.data, type=tuple[Agreement, TimeRange]) for one in responses]
         first_ms, end_ms = min(one.first_ms for _, one in found), max(one.end_ms for _, one in found)
         return min(one for one, _ in found), TimeRange(first_ms=first_ms, end_ms=end_ms)
+
+    async def find_deleted(self, spans: Sequence[TimeRange]) -> Sequence[TimeRange]:
+        if not self._coordinator.node.may_use(FIND_DELETED_MIN_FORMAT):
+            return spans
+        responses = await self._call_all(FindDeleted(spans), ALL_TIME)
+        return [one for each in responses for one in msgspec.msgpack.decode(each.data, type=list[TimeRange])]
 
     async def find_mistyped(self, schema: Schema, columns: Sequence[str]) -> list[MistypedValues]:
         """Collect the mistyped values of decoded columns from the parts whose manifests do not rule them out."""

@@ -68,6 +68,8 @@ class QuerySnapshot:
     lacks: Sequence[int] = ()
     first_split: int = 0
     prefix: LogPrefix | None = None
+    splits: Sequence[HistoricSplit] = ()
+    """Unlike `historic`, it includes lost splits and those that are read only in part."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -309,6 +311,7 @@ class QuerySnapshots:
         lateness = LatenessClassifier(sealed, self.topics.unsealed_ticks(local.topic, sealed)) if live else NOTHING_LATE
         return QuerySnapshot(
             historic=historic,
+            splits=splits,
             live=live,
             offsets=ends,
             deleted_ends=deleted_ends,

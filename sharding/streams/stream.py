@@ -61,6 +61,7 @@ from .as_of_tokens import parse_offsets, parse_sealed_ticks
 from .blocking_transaction import find_blocking_transaction, find_last_aborted
 from .catch_up import catch_up
 from .consistency_levels import ConsistencyLevels, ReadableSnapshot
+from .deleted_times import find_deleted_times
 from .live_indexer import LiveIndexer
 from .local_topics import LocalTopic, LocalTopics
 from .materialized_warnings import list_view_warnings
@@ -198,11 +199,7 @@ class TopicStream:
                 pin.share().release,
                 found.view.deleted_ends,
                 found.view.prefix if consistency.level is ConsistencyLevel.LINEARIZABLE else None,
-                lambda: [
-                    one.span
-                    for one in (*found.view.historic, *self._local.history.lost.values())
-                    if one.manifest.is_below(found.view.deleted_ends)
-                ],
+                lambda spans: self._streams.snapshots.compute(partial(find_deleted_times, found.view, spans)),
             )
 
     def _narrow_span(self, span: TimeRange, conditions: Sequence[Filter]) -> TimeRange:

@@ -112,3 +112,26 @@ def test_a_client_of_the_last_release_reads_it_with_its_warning(node, tmp_path):
         [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
     )
     assert (done.stdout, "delay.ms" in done.stderr) == ("2\n", True), done.stderr
+
+
+def test_a_consumer_reads_a_compressed_window_that_exceeds_the_size_of_a_step(node):
+    count, step_bytes = 5_000, 500_000
+    with timesplit.connect(node.http) as database:
+        database.create_topic("fleet", schema={"n": "long"})
+        database.insert(
+            "fleet", [{"at": START_MS + 60_000 * (n == count), "n": n} for n in range(count + 1)], time="at"
+        )
+        database.sql(
+            f"CREATE MATERIALIZED VIEW large WITH ('materialized.step.bytes' = '{step_bytes}') AS"
+            " SELECT date_trunc('second', _ts) AS w, n, repeat('x', 500 * count(*)) AS s FROM fleet GROUP BY 1, 2"
+        )
+        for topic in ("large", "large.__time"):
+            consumer = Consumer({"bootstrap.servers": node.kafka, "group.id": topic, "check.crcs": True})
+            consumer.assign([TopicPartition(topic, 0, 0)])
+            found = consumer.consume(count, timeout=60)
+            consumer.close()
+            assert sum(map(len, found)) > 5 * step_bytes
+            assert [(one.offset(), one.timestamp()[1]) for one in found] == [(n, START_MS) for n in range(count)]
+            rows = [json.loads(one.value()) for one in found]
+            assert sorted((row["n"], row["s"]) for row in rows) == [(n, "x" * 500) for n in range(count)]
+        database.sql("DROP MATERIALIZED VIEW large")

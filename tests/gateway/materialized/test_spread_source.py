@@ -7,8 +7,11 @@ import pytest
 
 from gateway.materialized import runner
 from sharding.api.topics import NewTopic
+from sharding.parts import topic_read
 from sharding.streams.tick_deferral import FEW_STREAMS_MAX
+from store.model.events import TIMESTAMP_MS_MAX
 from store.model.schema import Schema
+from tests.gateway.materialized.test_current_rows import CURRENT, add_up, read
 from tests.gateway.materialized.test_lookups import COMPACTED, NAMES, ZONES, forbid_reads, look_up, put
 from tests.sharding.streams.runs.test_tiering import (
     configure,
@@ -19,7 +22,7 @@ from tests.sharding.streams.runs.test_tiering import (
 from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.polling import until_true
 from tests.support.spread_cluster import spread_cluster
-from tests.support.view_node import SUMS, serve_views, view_node
+from tests.support.view_node import ATTRIBUTES, START_MS, SUMS, serve_views, view_node
 
 pytestmark = pytest.mark.virtual_time
 
@@ -92,3 +95,48 @@ async def test_a_waiting_materialized_view_is_a_reader_of_the_watermark(tmp_path
         one.views.scheduler.start()
         await one.time.until(lambda: source_id in deferral._demanded_until_ms)
         assert [*deferral._demanded_until_ms] == [source_id]
+
+
+@pytest.mark.parametrize("replicas", [[(1,), (1,)], [(1,), (2,)]])
+@pytest.mark.parametrize("sealed_count", [0, 1, 2])
+async def test_every_node_recomputes_the_windows_that_a_deletion_left_whole(
+    tmp_path, monkeypatch, replicas, sealed_count
+):
+    time = SimpleNamespace(until=lambda is_done: until_true(is_done, what="the request"))
+    async with spread_cluster(tmp_path, 2) as nodes, AsyncExitStack() as stack:
+        served = {at: await stack.enter_async_context(serve_views(nodes.node(at), tmp_path, time)) for at in (1, 2)}
+        writers, configs = [served[at] for (at,) in replicas], {"lateness.ms": str(TIMESTAMP_MS_MAX)}
+        topic = await served[1].node.topic_admin.create_topic(
+            NewTopic(name="t", replicas=replicas, configs=configs, schema=Schema.of(ATTRIBUTES))
+        )
+        await served[1].define(SUMS)
+        for partition, event in enumerate([(100, 1), (1_100, 2)]):
+            await writers[partition].write(event, partition=partition)
+            if partition + 1 == sealed_count:
+                await nodes.seal(topic)
+        await served[1].close_before(2_000)
+        await served[(await nodes.wait_for_leader("v")).node.node_id].catch_up()
+        await served[1].node.partitions.get(topic, 0).raise_log_start(1)
+        await writers[1].write((200, 4), (1_200, 8), partition=1)
+        for one in served.values():
+            assert await read(one) == [(0, 1), (1_000, 10)]
+        monkeypatch.setattr(topic_read, "FIND_DELETED_MIN_FORMAT", 99)
+        assert await read(served[2]) == [(0, 1), (1_000, 2)]
+
+
+@pytest.mark.system
+@pytest.mark.real_time
+async def test_current_rows_combine_late_events_with_evicted_history(tmp_path):
+    async with spread_cluster(tmp_path, 2, MemoryBucket().settings()) as nodes, AsyncExitStack() as stack:
+        await create_history(nodes, 3)
+        served = [await stack.enter_async_context(serve_views(nodes.node(at), tmp_path / f"node{at}")) for at in (1, 2)]
+        for name in ("v", "unwritten"):
+            await served[0].define(SUMS.replace("FROM t", "FROM s"), name)
+        await served[(await nodes.wait_for_leader("v")).node.node_id - 1].catch_up()
+        await configure(nodes, local_retention_ms="0")
+        await wait_for_storage(nodes, "remote", "remote", "uploaded")
+        await nodes.write("s", 10, 1_000, 3_000)
+        sums = add_up([(one["_ts"] - START_MS, one["n"] or 0) for one in nodes.rows["s"]], 1_000)
+        for one in served:
+            assert await read(one) == await read(one, "unwritten") == sums
+            assert await one.list_problems(f"FROM {CURRENT}") == []
