@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
@@ -19,6 +19,11 @@ from tests.support.ports import free_ports
 READY_DEADLINE_S = 60.0
 CLIENT_DEADLINE_S = 3_600.0
 CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
+PASSWORD = "secret"
+SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
+SERVER_JVM = ("-server", "-Xms1G", "-Xmx1G", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20")
+# These options start a JVM with less CPU, and suit tests that measure nothing.
+SMALL_JVM = ("-Xms512M", "-Xmx512M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=5")
 
 
 class ApacheKafka:
@@ -28,9 +33,20 @@ class ApacheKafka:
     """
 
     def __init__(
-        self, count: int = 1, authority: Authority | None = None, properties: Mapping[str, str] | None = None
+        self,
+        count: int = 1,
+        authority: Authority | None = None,
+        properties: Mapping[str, str] | None = None,
+        *,
+        users: Sequence[str] = (),
+        java_options: Sequence[str] = SERVER_JVM,
     ) -> None:
-        """With a certificate authority, clients connect with TLS. `properties` are additional broker settings."""
+        """With a certificate authority, clients connect with TLS. `properties` are additional broker settings.
+
+        With an authority and `users`, clients also log in with SCRAM and `PASSWORD`. All but the first user need ACLs.
+        """
+        self._users = users
+        self._java_options = java_options
         self._properties = properties or {}
         self.address = ""
         self._authority = authority
@@ -48,12 +64,10 @@ class ApacheKafka:
         ports = {node_id: free_ports(3) for node_id in ids}
         self.address = ",".join(f"127.0.0.1:{kafka}" for kafka, *_ in ports.values())
         voters = ",".join(f"{node_id}@127.0.0.1:{controller}" for node_id, (*_, controller) in ports.items())
-        configs = {node_id: self._configure(node_id, *ports[node_id], voters) for node_id in ids}
+        for node_id in ids:
+            self._configure(node_id, *ports[node_id], voters)
         start = time.perf_counter()
-        for node_id, config in configs.items():
-            with (self._folder / f"log{node_id}").open("wb") as log:
-                command = [*self._java(), "kafka.Kafka", str(config)]
-                self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+        self.processes.extend(map(self._spawn, ids))
         try:
             self._wait_until_ready()
         except BaseException:  # This includes interrupts, since nothing else would stop the brokers.
@@ -62,10 +76,20 @@ class ApacheKafka:
         self.ready_s = time.perf_counter() - start
         return self
 
-    def _configure(self, node_id: int, kafka: int, broker_port: int, controller: int, voters: str) -> Path:
+    def kill(self, node_id: int) -> None:
+        self.processes[node_id - 1].kill()
+        self.processes[node_id - 1].wait()
+
+    def restart(self, node_id: int) -> None:
+        """Start a killed broker, and wait until the cluster lists all brokers."""
+        self.processes[node_id - 1] = self._spawn(node_id)
+        self._wait_until_ready()
+
+    def _configure(self, node_id: int, kafka: int, broker_port: int, controller: int, voters: str) -> None:
         """Write a broker's settings and format its data folder."""
         copies = str(min(3, self._count))
-        clients = f"{'PLAINTEXT' if self._authority is None else 'SSL'}://127.0.0.1:{kafka}"
+        protocol = self.client.get("security.protocol", "PLAINTEXT")
+        clients = f"{protocol}://127.0.0.1:{kafka}"
         brokers = f"BROKERS://127.0.0.1:{broker_port}"
         properties = {
             "process.roles": "broker,controller",
@@ -74,7 +98,7 @@ class ApacheKafka:
             "listeners": f"{clients},{brokers},CONTROLLER://127.0.0.1:{controller}",
             "advertised.listeners": f"{clients},{brokers}",
             "controller.listener.names": "CONTROLLER",
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SSL:SSL,BROKERS:PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "listener.security.protocol.map": f"{protocol}:{protocol},BROKERS:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "inter.broker.listener.name": "BROKERS",
             "log.dirs": str(self._folder / f"data{node_id}"),
             "offsets.topic.replication.factor": copies,
@@ -91,24 +115,24 @@ class ApacheKafka:
                 "ssl.truststore.type": "PEM",
                 "ssl.truststore.location": str(self._authority.ca),
             }
+        if self._users:
+            properties |= {
+                "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+                "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
+                "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                "super.users": f"User:{self._users[0]};User:ANONYMOUS",  # Only brokers connect without a login.
+            }
         config = self._folder / f"server{node_id}.properties"
         config.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
-        tool = ["java", "-cp", f"{jars()}/*", "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(config)]
-        subprocess.run(tool, check=True, capture_output=True, timeout=60)
-        return config
+        tool = ["java", *SMALL_JVM, "-cp", f"{jars()}/*", "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID]
+        users = [f"--add-scram=SCRAM-SHA-512=[name={user},password={PASSWORD}]" for user in self._users]
+        subprocess.run([*tool, "-c", config, *users], check=True, capture_output=True, timeout=60)
 
-    def _java(self) -> list[str]:
-        return [
-            "java",
-            "-server",
-            "-Xms1G",
-            "-Xmx1G",
-            "-XX:+UseG1GC",
-            "-XX:MaxGCPauseMillis=20",
-            f"-Dlog4j2.configurationFile={self._folder / 'log4j2.xml'}",
-            "-cp",
-            f"{jars()}/*",
-        ]
+    def _spawn(self, node_id: int) -> subprocess.Popen[bytes]:
+        java = ["java", *self._java_options, f"-Dlog4j2.configurationFile={self._folder / 'log4j2.xml'}"]
+        config = self._folder / f"server{node_id}.properties"
+        with (self._folder / f"log{node_id}").open("ab") as log:
+            return subprocess.Popen([*java, "-cp", f"{jars()}/*", "kafka.Kafka", config], stdout=log, stderr=log)
 
     def _wait_until_ready(self) -> None:
         from confluent_kafka import KafkaException
@@ -139,7 +163,7 @@ class ApacheKafka:
     @property
     def client(self) -> dict[str, object]:
         """The librdkafka settings for connecting to these brokers."""
-        return client_settings(self.address, self._authority)
+        return client_settings(self.address, self._authority, *self._users[:1])
 
     @property
     def pids(self) -> list[int]:
@@ -160,6 +184,12 @@ def run_client(program: str, *arguments: str) -> str:
     return done.stdout
 
 
-def client_settings(servers: str, authority: Authority | None) -> dict[str, object]:
+def client_settings(servers: str, authority: Authority | None, user: str = "") -> dict[str, object]:
     tls = {} if authority is None else {"security.protocol": "SSL", "ssl.ca.location": str(authority.ca)}
-    return {"bootstrap.servers": servers, **tls}
+    login = {
+        "security.protocol": "SASL_SSL",
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": user,
+        "sasl.password": PASSWORD,
+    }
+    return {"bootstrap.servers": servers, **tls, **(login if user else {})}
