@@ -57,6 +57,8 @@ from .groups.values import GroupLimits
 from .iceberg.service import IcebergService
 from .maintenance.idle_expiry import ExpirySettings, IdleExpiry
 from .maintenance.service import Maintenance, MaintenanceSettings
+from .mirrors.loader import MirrorLoader
+from .mirrors.service import MirrorService
 from .parts.service import PartService
 from .remote.pack_reader import RemotePackReader
 from .remote.service import RemoteService
@@ -223,6 +225,8 @@ class Node:
         self.iceberg = IcebergService(self.shard_access, self.remote, time)
         self.materialized = MaterializedViewStore(self.shard_access, core.changes, time)
         self.backups = BackupService(self, core.changes, core.formats)
+        self._mirror_loader = MirrorLoader(self.shard_access, time)
+        self.mirrors = MirrorService(self.shard_access, self.topic_admin, core.changes)
         self.sources = SourceService(self, core.changes, core.formats, time, cluster.logger)
         self.sync = SyncService(
             self,

@@ -347,5 +347,6 @@ def _to_topic(found: JsonObject) -> Topic:
         schema=None if attributes is None else Schema.of(attributes, aggregates, indexes),
         retention_ms=msgspec.convert(found["retention_ms"], int),
         is_materialized=bool(found.get("is_materialized")),
+        is_mirror=bool(found.get("is_mirror")),
         retention=msgspec.convert(found.get("retention"), TopicRetention | None),
     )

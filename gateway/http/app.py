@@ -67,6 +67,7 @@ from .routes.groups import GroupEndpoints
 from .routes.kafka_tunnel import ServeKafka, kafka_tunnel_handler
 from .routes.lateness import lateness_handler
 from .routes.leases import lease_handler
+from .routes.mirrors import MirrorEndpoints
 from .routes.partitions import PartitionEndpoints
 from .routes.previews import preview_handler
 from .routes.proposal import proposal_handler
@@ -210,9 +211,15 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         ConsumerLagEndpoint(node, lag_tracker, now_ms),
         TickEndpoints(node, admission),
         BackupEndpoints(node, admission),
+        MirrorEndpoints(node, admission),
         kafka_tunnel_handler(node, serve_kafka, admission),
         ErasureEndpoints(
-            node.topics, node.erasures, None if registry is None else registry.key_eraser, admission, parts
+            node.topics,
+            node.erasures,
+            None if registry is None else registry.key_eraser,
+            admission,
+            parts,
+            node.mirrors,
         ),
         SourceEndpoints(node, admission, http_metrics),
         SyncEndpoints(node, admission),

@@ -9,6 +9,7 @@ from typing import Literal
 import msgspec
 
 from sharding.api.balancing import MoveCause, MoveKind
+from sharding.api.mirrors import MirrorState
 from sharding.api.topics import HistoryDeletion, TopicRetention
 from store.inspection.topic_warnings import TopicWarning
 
@@ -46,6 +47,8 @@ class TopicAnswer(msgspec.Struct):
     indexes: list[str]
     offsets: list[list[int] | None]
     is_materialized: bool = False
+    is_mirror: bool = False
+    mirror: MirrorState | None = None
 
 
 class ChangedTopic(TopicAnswer):
@@ -120,6 +123,7 @@ class StartedErasure(ErasureAnswer):
     lagging_sources: list[LaggingSource]
     is_ledger_full: bool = False
     has_clock_jumped: bool = False
+    was_mirrored: bool = False
     restored_from: list[str] = []
     hidden_original_count: int = 0
     ids: list[str] = []

@@ -20,6 +20,7 @@ from .groups import (
 )
 from .iceberg import IcebergApi
 from .materialized import MaterializedApi
+from .mirrors import MirrorsApi
 from .partitions import (
     ForwardingApi,
     LeadersApi,
@@ -75,7 +76,8 @@ class NodeApi(Protocol):
     def iceberg(self) -> IcebergApi: ...
     @property
     def materialized(self) -> MaterializedApi: ...
-
+    @property
+    def mirrors(self) -> MirrorsApi: ...
     @property
     def sources(self) -> SourcesApi: ...
     @property

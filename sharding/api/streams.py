@@ -113,7 +113,7 @@ class BlockingTransaction:
 class RecoveryHold:
     """A pause of the watermark that lets producers deliver what they buffered during an outage (`recovery.ms`).
 
-    `cause` is `restart`, `leader_change`, `stall` or `rejections`. `remaining_ms` is None while the outage lasts.
+    `cause` is `restart`, `leader_change`, `stall`, `rejections` or `promotion`. `remaining_ms` is None in an outage.
     """
 
     cause: str

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from store.model.schema import Schema
 
     from .materialized import ViewDefinition
+    from .mirrors import MirrorRecord
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 """The topic with committed offsets in Apache Kafka's format. Only nodes write it, once a client has named it."""
@@ -41,6 +42,7 @@ class NewTopic:
     origin: Origin | None = None
     replicas: Sequence[Sequence[int]] = ()
     materialized: ViewDefinition | None = None
+    mirror: MirrorRecord | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +68,7 @@ class Topic:
     recovery_ms: int = 0
     reads_header_ids: bool = field(default=True, compare=False)
     is_materialized: bool = False
+    is_mirror: bool = False
     retention: TopicRetention | None = field(default=None, compare=False)
 
     @property
@@ -164,11 +167,13 @@ class TopicAdminApi(Protocol):
         *,
         replicas: Sequence[Sequence[int]] | None = None,
         is_dry_run: bool = False,
+        follows_source: bool = False,
     ) -> None:
         """Increase a topic's partitions to `partition_count`, and return once each has a ready leader.
 
         `replicas` has the nodes of each new partition, as in `NewTopic`; with None, the cluster chooses them. Raises
         UnknownTopicError, InvalidReplicasError, or InvalidPartitionsError if the count is not an increase.
+        A mirror gets partitions only with `follows_source`.
         """
         ...
 

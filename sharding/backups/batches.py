@@ -37,7 +37,7 @@ class LogBatch(NamedTuple):
     least_ms: int
 
 
-def cover_offsets(offsets: range, content: bytes) -> list[LogBatch]:
+def cover_offsets(offsets: range, content: bytes | memoryview) -> list[LogBatch]:
     """Return the batches in `content`, with empty ones added so that they cover `offsets` exactly.
 
     Raises: InvalidRequestError, InvalidRecordError, BatchError.

@@ -229,7 +229,9 @@ class BackupService:
             )
         if shard.is_clock_due(now_ms := self._node.shard_access.now_ms()):
             shard.append_clock(now_ms)
-        await _append(shard, chain, [batch for batch in batches if batch.header.base_offset >= split.next_offset])
+        new = [batch for batch in batches if batch.header.base_offset >= split.next_offset]
+        if new and isinstance(result := await append_batches(shard, chain, new), Exception):
+            raise result
         if chain.newest.committed_offset < offsets.stop:
             raise NotLeaderError(
                 message="An earlier attempt to load these batches is not committed yet. Send them again."
@@ -409,10 +411,8 @@ def _check_ticks(last: Tick, ticks: Sequence[Tick], end_offsets: Sequence[int]) 
         last = tick
 
 
-async def _append(shard: Shard, chain: Chain, batches: Sequence[LogBatch]) -> None:
-    """Append the batches and wait for their commit. After an error, a prefix of them may be in the log."""
-    if not batches:
-        return
+def append_batches(shard: Shard, chain: Chain, batches: Sequence[LogBatch]) -> Awaitable[object]:
+    """Append one or more batches. If this raises, or the result is an error, a prefix of them may be in the log."""
     done: asyncio.Future[object] = asyncio.get_running_loop().create_future()
 
     def on_done(result: object, *, is_last: bool) -> None:
@@ -424,8 +424,7 @@ async def _append(shard: Shard, chain: Chain, batches: Sequence[LogBatch]) -> No
         for batch in batches:
             callback: Callable[[object], None] = partial(on_done, is_last=batch is batches[-1])
             shard.append(chain, batch.content, batch.header, least_ms=batch.least_ms, acks=-1, on_done=callback)
-    if isinstance(result := await done, Exception):
-        raise result
+    return done
 
 
 async def _gather(commands: Sequence[Awaitable[object]]) -> None:

@@ -26,6 +26,7 @@ from store.records.erasure_ledger import LEDGER_KEYS_MAX, ErasureLedger, make_sp
 from ..api.backups import Origin
 from ..api.cluster import Endpoint
 from ..api.materialized import ViewDefinition
+from ..api.mirrors import MirrorRecord
 from ..errors import (
     ChangedMeanwhileError,
     InvalidConfigError,
@@ -168,7 +169,7 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
     and 0 before data format 7. `origin` has the tick and the view offsets from which a restored topic continues.
     `reads_header_ids` is the default for `schema.ids.headers`, which is true for topics created with data format 7.
     `field_ids` is None before data format 8, and until an Iceberg table from that time has supplied its own.
-    `history_hold` (data format 9) may have ended, so read it with `find_hold`.
+    `history_hold` (data format 9) may have ended, so read it with `find_hold`. `mirror` needs that format too.
     """
 
     topic_id: bytes
@@ -188,6 +189,11 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
     field_ids: FieldIds | None = None
     materialized: ViewDefinition | None = None
     history_hold: HistoryHold | None = None
+    mirror: MirrorRecord | None = None
+
+    @property
+    def is_mirror(self) -> bool:
+        return self.mirror is not None and self.mirror.promoted_ms is None
 
     @property
     def partition_count(self) -> int:
@@ -261,6 +267,7 @@ class _CatalogSnapshot(msgspec.Struct, array_like=True, frozen=True):
     remote: RemoteCatalog = msgspec.field(default_factory=RemoteCatalog)
     ledgers: dict[bytes, ErasureLedger] = {}
     forgotten_erasure_ms: int = 0
+    caught_up_ms: dict[bytes, int] = {}
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -298,6 +305,8 @@ class Catalog:
         # By topic id. Those of deleted topics stay, for their backups.
         self.ledgers: dict[bytes, ErasureLedger] = {}
         self.forgotten_erasure_ms = 0
+        # By the topic id of a mirror. It changes often, and so does not count as a change.
+        self.caught_up_ms: dict[bytes, int] = {}
         self.shards: dict[int, ShardRecord] = {}
         self.topics: dict[bytes, TopicRecord] = {}
         # Coordinator kind -> the shard of each slot. Empty until the slots are assigned.
@@ -694,6 +703,11 @@ class Catalog:
         others = {key: one.materialized for key, one in self.topics.items() if one.materialized}
         return find_limit_error(others | {topic_id: definition})
 
+    def change_mirror(self, topic_id: bytes, mirror: MirrorRecord) -> None:
+        if (topic := self.topics.get(topic_id)) is not None and topic.is_mirror:
+            self._record_change(topic_id)
+            self._put(msgspec.structs.replace(topic, mirror=mirror))
+
     def remove_topic(self, topic_id: bytes) -> TopicRecord | None:
         topic = self.topics.pop(topic_id, None)
         if topic is not None:
@@ -704,6 +718,7 @@ class Catalog:
             del self._names_by_collision_key[collision_key(topic.name)]
             self.manifests.pop(topic_id, None)
             self.holders.pop(topic_id, None)
+            self.caught_up_ms.pop(topic_id, None)
             self.sync.remove_topic(topic_id)
             self.remote.remove_topic(topic_id)
             self._retire_ledger(topic)
@@ -962,6 +977,7 @@ class Catalog:
                 self.remote,
                 self.ledgers,
                 self.forgotten_erasure_ms,
+                self.caught_up_ms,
             )
         )
 
@@ -978,6 +994,7 @@ class Catalog:
         self.remote = saved.remote
         self.ledgers = saved.ledgers
         self.forgotten_erasure_ms = saved.forgotten_erasure_ms
+        self.caught_up_ms = saved.caught_up_ms
         self.shards = {shard.shard_id: shard for shard in saved.shards}
         self.topics = {topic.topic_id: topic for topic in saved.topics}
         self.slots = saved.slots

@@ -9,6 +9,7 @@ from raft.configuration import Peer
 from store.records.erasure_ledger import make_split_name
 
 from ..api.materialized import ViewDefinition
+from ..api.mirrors import MirrorRecord
 from ..api.sources import CHANNELS_MAX
 from ..errors import ShardingError
 from ..shards.commands.command import CommandPosition, StructCommand
@@ -91,6 +92,30 @@ class ReplaceViewDefinition(StructCommand, frozen=True):
         return state.section(Catalog).replace_view_definition(
             self.topic_id, self.definition, self.schema, self.settings, self.now_ms
         )
+
+
+class ChangeMirror(StructCommand, frozen=True):
+    """Replace a mirror's record, unless it has been promoted. Data format 9."""
+
+    TYPE: ClassVar[int] = 239
+
+    topic_id: bytes
+    mirror: MirrorRecord
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        state.section(Catalog).change_mirror(self.topic_id, self.mirror)
+
+
+class RecordCatchUps(StructCommand, frozen=True):
+    """Record when mirrors were last caught up, by topic id. Data format 9."""
+
+    TYPE: ClassVar[int] = 240
+
+    times_ms: dict[bytes, int]
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        catalog = state.section(Catalog)
+        catalog.caught_up_ms |= {one: time_ms for one, time_ms in self.times_ms.items() if one in catalog.topics}
 
 
 class SetConfig(StructCommand, frozen=True):
@@ -358,6 +383,8 @@ CATALOG_COMMANDS: CommandTable = make_table(
         DeleteTopic,
         SetConfig,
         ReplaceViewDefinition,
+        ChangeMirror,
+        RecordCatchUps,
         Cut,
         AllocateProducerIds,
         PublishRun,

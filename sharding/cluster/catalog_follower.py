@@ -29,6 +29,7 @@ from .catalog import TopicRecord
 from .catalog_commands import (
     AddPartitions,
     AssignSlots,
+    ChangeMirror,
     CreateShard,
     CreateTopic,
     Cut,
@@ -324,6 +325,7 @@ class CatalogFollower:
             AddPartitions,
             DeleteTopic,
             SetConfig,
+            ChangeMirror,
             ReplaceViewDefinition,
             Cut,
             PublishRun,

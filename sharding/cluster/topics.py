@@ -104,4 +104,5 @@ def make_topic(record: TopicRecord) -> Topic:
         recovery_ms=record.recovery_ms,
         reads_header_ids=record.reads_header_ids,
         is_materialized=record.materialized is not None,
+        is_mirror=record.is_mirror,
     )

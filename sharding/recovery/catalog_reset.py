@@ -35,6 +35,7 @@ def reset_catalog(catalog: Catalog, peer: Peer, release: Release, topics: Sequen
     }
     catalog.shards = {one: ShardRecord(one, 1, (peer.node_id,), (peer,)) for one in sorted(used)}
     catalog.balancing = BalancingState(is_enabled=catalog.balancing.is_enabled)
+    catalog.caught_up_ms = {}  # Mirrors may have lost records.
     catalog.next_producer_id += SKIPPED_PRODUCER_IDS
     # Rebuild the indexes and counters that the catalog derives from its records.
     catalog.restore(catalog.snapshot())

@@ -45,7 +45,7 @@ from ..topics.batch_builder import (
 )
 from ..topics.batch_validation import validate_produced_batch
 from ..topics.configs import get_int_config, may_have_late_events
-from ..topics.materialized_rules import check_not_materialized
+from ..topics.materialized_rules import check_not_derived
 from ..topics.partitioner import partition_for_key, partition_keys
 from ..topics.schemas_topic import check_client_write
 from ..topics.throttling import compute_delay_ms, delay_response
@@ -173,7 +173,7 @@ class Inserts:
                 f"Cannot insert into {topic.name!r}: it is an internal topic that only the nodes write to."
             )
         check_client_write(topic.name, topic.configs)
-        check_not_materialized(topic, "write to")
+        check_not_derived(topic, "write to")
         now_ms = self._now_ms()
         bytes_max = BATCH_BYTES_MAX if ack == "quorum" else BUFFERED_BATCH_BYTES_MAX
         bytes_max = min(bytes_max, get_int_config(topic.configs, "max.message.bytes"))

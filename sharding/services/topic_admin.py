@@ -14,6 +14,7 @@ from store.runs.manifest import SplitManifest
 
 from ..api.configs import ConfigEntry
 from ..api.materialized import MATERIALIZED_MIN_FORMAT, ZONE_MIN_FORMAT
+from ..api.mirrors import MIRROR_MIN_FORMAT
 from ..api.sources import CHANNELS_MAX
 from ..api.topics import OFFSETS_TOPIC, HistoryDeletion, NewTopic, Topic, TopicRetention
 from ..backups.checks import check_origin, check_restoring_change
@@ -64,7 +65,8 @@ from ..topics.configs import (
     schema_configs,
 )
 from ..topics.history_limits import HOLD_MIN_FORMAT
-from ..topics.materialized_rules import check_not_materialized, check_view_settings
+from ..topics.materialized_rules import check_not_derived, check_view_settings
+from ..topics.mirror_rules import check_mirror_settings
 from ..topics.schemas_topic import SCHEMAS_TOPIC, check_managed_settings, check_unmanaged
 
 # The partition count is Apache Kafka's default. The size limit is high because one record holds all members of a group.
@@ -135,6 +137,8 @@ class TopicAdmin:
         check_new_name(request.name)
         if request.materialized and not await self._formats.wait_for_format(MATERIALIZED_MIN_FORMAT):
             raise InvalidRequestError("Materialized views cannot be created until all nodes are upgraded.")
+        if request.mirror and not await self._formats.wait_for_format(MIRROR_MIN_FORMAT):
+            raise InvalidRequestError(f"Mirrors need data format {MIRROR_MIN_FORMAT}. Upgrade all nodes first.")
         return await self._create_topic(request, is_dry_run=is_dry_run)
 
     async def supports_format_9(self) -> bool:
@@ -154,6 +158,7 @@ class TopicAdmin:
         *,
         replicas: Sequence[Sequence[int]] | None = None,
         is_dry_run: bool = False,
+        follows_source: bool = False,
     ) -> None:
         # The loop ends, because it repeats only when a concurrent request has added partitions first.
         while True:
@@ -168,7 +173,8 @@ class TopicAdmin:
                     " of it."
                 )
             check_unmanaged(name, topic.configs, "add partitions to")
-            check_not_materialized(topic, "add partitions to")
+            if not follows_source:
+                check_not_derived(topic, "add partitions to")
             current_count = topic.partition_count
             # These messages copy Kafka's wording, which tools display.
             if partition_count == current_count:
@@ -257,6 +263,8 @@ class TopicAdmin:
         after = await self._apply_changes(topic.configs, changes)
         if topic.is_materialized:
             check_view_settings(name, topic.configs, after)
+        if topic.is_mirror:
+            check_mirror_settings(name, after)
         if parse_topic_schema(after) != topic.schema and not await self._formats.wait_for_format(4):
             raise InvalidRequestError(
                 "The settings schema and aggregates cannot be changed until all nodes are upgraded."
@@ -367,7 +375,10 @@ class TopicAdmin:
             origin=request.origin,
             reads_header_ids=await self._default_header_ids(checked),
             materialized=request.materialized,
+            mirror=request.mirror,
         )
+        if record.is_mirror:
+            check_mirror_settings(record.name, checked)
         if is_dry_run:
             return make_topic(record)
         await self._changes.create(record, replicas)

@@ -54,6 +54,7 @@ from ..errors import (
     WriterSchemaPendingError,
 )
 from ..topics.configs import get_config, has_idle_advance
+from ..topics.mirror_rules import check_not_mirror
 from .aborted_transactions import AbortedTransactions
 from .admission import TopicPolicy, check_records, check_times, try_check_small
 from .commands.splits import RaiseLogStart
@@ -488,6 +489,7 @@ class Partition:
         return describe_producers(self._chain)
 
     async def raise_log_start(self, offset: int) -> int:
+        check_not_mirror(self.topic, "delete records of")
         if "delete" not in get_config(self.topic.configs, "cleanup.policy"):
             raise PolicyViolationError(
                 f"Cannot delete records of the compacted topic {self.topic.name!r}: its cleanup.policy does not"

@@ -30,6 +30,7 @@ class OutageCause(StrEnum):
     LEADER_CHANGE = "leader_change"
     STALL = "stall"
     REJECTIONS = "rejections"
+    PROMOTION = "promotion"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

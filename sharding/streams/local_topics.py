@@ -41,6 +41,7 @@ from ..runtime.rpc import Rpc
 from ..shards.commands.command import Command
 from ..shards.disk_status import DiskStatus
 from ..shards.event_time_rules import EventTimeRule
+from ..shards.mirror_limit import MirrorLimit
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..shards.tick_log import TickState
@@ -162,6 +163,8 @@ class StreamTopic:
     has_explicit_tick_ms: bool = False
     field_ids: FieldIds | None = None
     is_materialized: bool = False
+    is_mirror: bool = False
+    promoted_ms: int | None = None
 
     @property
     def is_live(self) -> bool:
@@ -206,6 +209,8 @@ class StreamTopic:
             has_explicit_tick_ms="tick.ms" in configs,
             field_ids=record.field_ids,
             is_materialized=record.materialized is not None,
+            is_mirror=record.is_mirror,
+            promoted_ms=record.mirror and record.mirror.promoted_ms,
         )
 
 
@@ -218,6 +223,7 @@ class LocalTopic:
         self.live_index: LiveTopic | None = None
         self.prefix_cache: PrefixCache | None = None
         self.ledger_number = 0
+        self.mirror_limit: MirrorLimit | None = None
         # Set while a failed index waits to be rebuilt.
         self.is_failed = False
         # The remote shards, the holders and the uploaded splits for which `history` was last updated.

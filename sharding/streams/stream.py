@@ -55,7 +55,7 @@ from ..shards.event_time_rules import EventTimeRule
 from ..shards.shard_state import Chain
 from ..shards.write_split import WriteSplit
 from ..topics.configs import apply_config_changes
-from ..topics.materialized_rules import check_not_materialized
+from ..topics.materialized_rules import check_not_derived
 from .arrival_waiters import wait_for_records, wait_for_tick
 from .as_of_tokens import parse_offsets, parse_sealed_ticks
 from .blocking_transaction import find_blocking_transaction, find_last_aborted
@@ -401,7 +401,7 @@ class TopicStream:
 
     async def seal(self, *, at_least_ms: int | None = None) -> SplitDescription | None:
         if at_least_ms is not None:
-            check_not_materialized(self.topic, "set the watermark of")
+            check_not_derived(self.topic, "set the watermark of")
         number = await self._streams.sealer.seal(self.topic.topic_id.bytes, at_least_ms)
         if number is None:
             return None
@@ -446,7 +446,7 @@ class TopicStream:
         return [_describe_tick(one) for one in await self._replay.list_ticks(self._local, after)]
 
     async def tick(self, watermark_ms: int, *, ends_split: bool = False) -> TickDescription:
-        check_not_materialized(self.topic, "set the watermark of")
+        check_not_derived(self.topic, "set the watermark of")
         topic_id = self.topic.topic_id.bytes
         return _describe_tick(await self._replay.commit_tick(topic_id, watermark_ms, ends_split=ends_split))
 

@@ -16,7 +16,14 @@ from store.model.events import TIMESTAMP_MS_MIN
 from ..api.streams import RecoveryHold
 from ..errors import ShardingError
 from ..shards.commands.append import Append
-from ..shards.watermark_hold import EXTENSION_FACTOR, Outage, compute_hold_end_ms, compute_hold_ms, is_backlog
+from ..shards.watermark_hold import (
+    EXTENSION_FACTOR,
+    Outage,
+    OutageCause,
+    compute_hold_end_ms,
+    compute_hold_ms,
+    is_backlog,
+)
 from .local_topics import LocalTopics, StreamTopic, TimeNode
 from .outages import POLL_MS, OutageMonitor
 
@@ -96,6 +103,7 @@ class RecoveryHolds:
         state = self._states.pop(topic.topic_id, None) or _HoldState(began_ms=now_ms)
         if (
             not topic.is_live
+            or topic.is_mirror
             or not topic.rule.recovery_ms
             or (hold := self._find_longest_hold(topic, state, now_ms)) is None
         ):
@@ -127,6 +135,11 @@ class RecoveryHolds:
     def _iter_hold_ends(self, topic: StreamTopic, state: _HoldState, now_ms: int) -> Iterator[tuple[int, Outage]]:
         """Yield each past outage that still holds the topic, with the end of its hold."""
         rule = topic.rule
+        # The promoting node's clock may be a little ahead of this one.
+        if topic.promoted_ms is not None and (age_ms := self._wall_ms() - topic.promoted_ms) > -rule.recovery_ms:
+            outage = Outage(cause=OutageCause.PROMOTION, ended_ms=now_ms - age_ms, length_ms=None, created_before_ms=0)
+            if (end_ms := compute_hold_end_ms(outage, rule, rule.recovery_ms, state.backlog_ms)) > now_ms:
+                yield end_ms, outage
         for shard in self._topics.list_local_shards(topic):
             for outage in self.outages.past(shard.shard_id, topic.topic_id):
                 is_recent = now_ms - outage.ended_ms < EXTENSION_FACTOR * rule.recovery_ms

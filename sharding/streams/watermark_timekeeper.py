@@ -11,7 +11,7 @@ completes a second is made as early as possible, and later ticks are timed from 
 held for a while (`watermark_holds`), and it waits for the edges that deliver to the topic (`shards.source_holds`) and
 for loads (`lease_holds`). A silent topic with `idle.advance.ms` is activated once a second (`silences`).
 
-The watermark of a materialized view follows its position instead of its events.
+The watermark of a materialized view follows its position instead of its events, and that of a mirror its marks.
 With many active streams, those without a reader are checked less often (`tick_deferral`, `watermark_demand`).
 
 Leadership may be lost at any step. That is safe, because a fence without a tick is harmless, a tick commits only as the
@@ -26,15 +26,18 @@ from dataclasses import dataclass
 
 import anyio
 import anyio.abc
+from msgspec.structs import replace
 
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.ticks import Tick
 
+from ..api.mirrors import MirrorMark
 from ..api.streams import RecoveryHold
-from ..errors import ShardingError, UnknownTopicIdError
+from ..errors import NotLeaderError, ShardingError, UnknownTopicIdError
 from ..shards.commands.command import Command
 from ..shards.commands.ticks import FENCE_TERMS_MIN_FORMAT, Fence
 from ..shards.commands.ticks import CommitTick as TickCommand
+from ..shards.mirror_limit import INHERITED_STEPS, MirrorLimit
 from ..shards.source_holds import MARGIN_MS_MIN, UNLIMITED, SourceHold, find_hold
 from ..shards.watermark_hold import EXTENSION_FACTOR
 from ..shards.watermark_rules import (
@@ -195,6 +198,29 @@ class Timekeeper:
             if topic.topic_id not in self._due_ms:
                 self._activate(topic.topic_id)
 
+    async def on_mirror_mark(self, mark: MirrorMark) -> None:
+        """Let the watermark of a mirror advance as far as the mark allows. Raises: ShardingError."""
+        topic = self._topics.get(mark.topic_id.bytes)
+        if not (topic.is_live or topic.makes_runs or mark.is_last):
+            return
+        progress = await (self._progress.catch_up(topic.topic_id) if mark.is_last else self._progress.read(topic))
+        if (local := self._topics.find_local(topic.topic_id)) is None or not progress.is_complete:
+            raise NotLeaderError
+        mark = replace(mark, read_ms=min(mark.read_ms, self.common_time.read_watermark_ms()))
+        activities, idle_ms = progress.list_activities(self._now_ms()), None
+        if self._silences is not None:
+            idle_ms = self._silences.find_watermark(progress)
+        local.mirror_limit = self._get_mirror_limit(topic).advance(mark, activities, topic.rule, idle_ms)
+        if mark.is_last or topic.topic_id not in self._due_ms:
+            self.recheck(topic.topic_id)
+
+    def _get_mirror_limit(self, topic: StreamTopic) -> MirrorLimit:
+        limit = MirrorLimit(self._topics.last_tick(topic).watermark_ms - (topic.rule.ahead_ms or 0) + INHERITED_STEPS)
+        if (local := self._topics.find_local(topic.topic_id)) is not None:
+            limit = local.mirror_limit = local.mirror_limit or limit
+        caught_up_ms = self._node.catalog.caught_up_ms.get(topic.topic_id, TIMESTAMP_MS_MIN)
+        return limit._replace(clock_ms=max(limit.clock_ms, caught_up_ms))
+
     def lift_remote_holds(self, topic: StreamTopic) -> None:
         """Let the watermark catch up once, despite the holds of this node and of remote shards."""
         if self._holds is not None and topic.topic_id in self._due_ms:
@@ -259,6 +285,9 @@ class Timekeeper:
         seal_ms = compute_seal_watermark(progress.list_activities(now_ms), progress.topic.rule, now_ms, at_least_ms)
         if seal_ms is None:
             return None
+        if progress.topic.is_mirror:
+            limit_ms = self._get_mirror_limit(progress.topic).to_hold(progress.topic.rule).limit_ms
+            return min(seal_ms, limit_ms) if limit_ms > TIMESTAMP_MS_MIN else None
         lease_hold = self._progress.leases.find_hold(progress.topic)
         if (hold := _find_lowest(self._find_source_hold(progress, seal_ms, is_cut=True), lease_hold)) is None:
             return seal_ms
@@ -485,7 +514,7 @@ class Timekeeper:
                 return
             target_ms = self._choose_watermark(progress, previous, now_ms)
             if target_ms is None:
-                is_settled = topic.is_materialized or (
+                is_settled = (topic.is_materialized or topic.is_mirror) or (
                     _is_reached(previous, partitions) and _covers(previous, partitions)
                 )
                 if topic.rule.idle_advance_ms is not None and self._progress.leases.is_waiting(topic_id):
@@ -515,8 +544,8 @@ class Timekeeper:
         activities = progress.list_activities(now_ms)
         if topic.is_restoring or (not requests and not topic.is_live):
             return None
-        if topic.is_materialized:
-            return self._follow_position(progress, previous, requests)
+        if topic.is_materialized or topic.is_mirror:
+            return (self._follow_mirror if topic.is_mirror else self._follow_position)(progress, previous, requests)
         candidate_ms = compute_candidate(activities, topic.rule, now_ms)
         if is_held := self._is_held(progress):
             if not requests:
@@ -572,6 +601,16 @@ class Timekeeper:
             # Without a margin, only the rows of stragglers can be uncovered, and an erasure must be able to seal them.
             may_step = bool(requests) or is_allowed
         return previous.watermark_ms + 1 if may_step else None
+
+    def _follow_mirror(self, progress: TopicProgress, previous: Tick, requests: Sequence[TickRequest]) -> int | None:
+        limit, last_ms = self._get_mirror_limit(progress.topic), previous.watermark_ms
+        hold = limit.to_hold(progress.topic.rule)
+        sealed = (one.seal_ms for one in requests if one.seal_ms is not None)
+        if (target_ms := max((min(limit.candidate_ms, hold.limit_ms), *sealed))) > last_ms:
+            return target_ms
+        has_late = _is_reached(previous, progress.partitions) and not _covers(previous, progress.partitions)
+        needs_step = requests or (limit.is_idle and has_late and hold.allows_step(last_ms, is_requested=False))
+        return last_ms + 1 if needs_step and previous.number and last_ms < hold.watermark_ms else None
 
     def _is_held(self, progress: TopicProgress) -> bool:
         """Return whether a hold applies. Each node limits its own hold, but those of several nodes may overlap."""

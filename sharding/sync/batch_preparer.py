@@ -26,6 +26,7 @@ from ..api.streams import StreamsApi
 from ..cluster.shard_access import ShardAccess
 from ..errors import MessageTooLargeError, OverloadedError, SchemaUnavailableError, ShardingError
 from ..shards.partition import Partition
+from ..shards.shard_state import Chain
 from ..streams.schema_lookup import SchemaLookup
 from ..topics.batch_validation import validate_produced_batch
 from ..topics.configs import get_config, get_int_config
@@ -124,9 +125,10 @@ class BatchPreparer:
         number = ledger.number
         if ledger:
             missing = set[SchemaId]()
-            find = partial(_find_erased, ledger, prepared.table, self._schemas.registered, missing)
+            find = partial(find_erased, ledger, prepared.table, self._schemas.registered, missing)
             rows = await run(find)
-            prepared.erased_count = prepared.drop(await run(find) if await self._load_schemas(missing) else rows)
+            has_new_schemas = await load_key_schemas(self._schemas, missing)
+            prepared.erased_count = prepared.drop(await run(find) if has_new_schemas else rows)
         prepared.batch, prepared.size_bytes = await build(prepared.table)
         repeats = set[int]()
         if _is_compared(partition, source, delivery, prepared.table):
@@ -148,22 +150,14 @@ class BatchPreparer:
             raise OverloadedError("A key was erased during the delivery. Retry.")
         return prepared
 
-    async def _load_schemas(self, ids: Collection[SchemaId]) -> bool:
-        """Return whether any of the schemas has arrived. Raises: SchemaUnavailableError."""
-        try:
-            loaded = [await self._schemas.load(one) for one in sort_schema_ids(ids)[:MISSING_SCHEMAS_MAX]]
-        except RegistryAwayError as error:
-            raise SchemaUnavailableError(f"The cloud cannot compare the keys with its erasures: {error}.") from error
-        return any(loaded)
-
     def _may_be_erased(self, ledger: ErasureLedger, table: RecordTable[bytes]) -> bool:
         missing = set[SchemaId]()
-        return bool(_find_erased(ledger, table, self._schemas.registered, missing) or missing)
+        return bool(find_erased(ledger, table, self._schemas.registered, missing) or missing)
 
     async def _read_ledger(self, partition: Partition) -> ErasureLedger:
         """Return the ledger with all erasures in the partition's log, each of which the catalog committed earlier."""
         if not _is_ledger_current(partition):
-            counts = _count_erasures(partition)
+            counts = count_erasures(partition.chain)
             await self._access.catalog_barrier()
             partition.chain.inbound.known_erasure_counts = counts
         return self._access.catalog.get_ledger(partition.topic.topic_id.bytes)
@@ -201,6 +195,15 @@ class BatchPreparer:
             raise _make_lookup_error(partition, error) from error
 
 
+async def load_key_schemas(schemas: SchemaLookup, ids: Collection[SchemaId]) -> bool:
+    """Return whether any of the schemas has arrived. Raises: SchemaUnavailableError."""
+    try:
+        loaded = [await schemas.load(one) for one in sort_schema_ids(ids)[:MISSING_SCHEMAS_MAX]]
+    except RegistryAwayError as error:
+        raise SchemaUnavailableError(f"The cluster cannot compare the keys with its erasures: {error}.") from error
+    return any(loaded)
+
+
 def _is_compared(partition: Partition, source: str, delivery: Delivery, table: RecordTable[bytes]) -> bool:
     channel = partition.chain.inbound.find(source, delivery.partition)
     return channel is not None and bool(table.offsets) and table.offsets[0] < channel.compared_end
@@ -211,15 +214,15 @@ def _make_lookup_error(partition: Partition, error: Exception) -> OverloadedErro
     return OverloadedError(f"Cannot check whether {partition.topic.name!r} already has the delivered records: {error}")
 
 
-def _count_erasures(partition: Partition) -> tuple[int, int]:
-    return partition.chain.erasure_count, partition.chain.inbound.admitted_erasure_count
+def count_erasures(chain: Chain) -> tuple[int, int]:
+    return chain.erasure_count, chain.inbound.admitted_erasure_count
 
 
 def _is_ledger_current(partition: Partition) -> bool:
-    return partition.chain.inbound.known_erasure_counts == _count_erasures(partition)
+    return partition.chain.inbound.known_erasure_counts == count_erasures(partition.chain)
 
 
-def _find_erased(
+def find_erased(
     ledger: ErasureLedger, table: RecordTable[bytes], registered: SchemaCache, missing: set[SchemaId]
 ) -> list[int]:
     """Compare each key's bytes and its content with the ledger, and add the schemas that are needed to `missing`."""

@@ -596,6 +596,9 @@ class ChannelSender:
         return ""
 
     def _read_clock_watermark_ms(self) -> int:
+        catalog = self._context.access.catalog
+        if (record := catalog.topics.get(self.topic_id)) is not None and record.is_mirror:
+            return catalog.caught_up_ms.get(self.topic_id, 0) - self._lag_ms
         return self._context.access.now_ms() - self._lag_ms
 
     def _find_stream_watermark_ms(self, end_offset: int) -> int | None:

@@ -43,7 +43,7 @@ from ..shards.shard import Shard
 from ..shards.source_holds import is_holding
 from ..streams.time_services import TimeServices
 from ..topics.configs import is_restoring
-from ..topics.materialized_rules import check_not_materialized
+from ..topics.materialized_rules import check_not_derived
 from ..topics.schemas_topic import check_client_write
 from .batch_preparer import BatchPreparer
 from .cycles import CycleFinder
@@ -197,7 +197,7 @@ class SourceService:
         if topic.is_view or name == OFFSETS_TOPIC:
             raise InvalidRequestError(f"{name!r} is a view or an internal topic, and cannot have sources.")
         check_client_write(name, topic.configs)
-        check_not_materialized(topic, "write to")
+        check_not_derived(topic, "write to")
         if is_restoring(topic.configs):
             raise OverloadedError(f"Topic {name!r} is being restored. Deliveries continue when that has finished.")
         return topic

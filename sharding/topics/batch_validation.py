@@ -11,7 +11,7 @@ from store.records.batches import BatchHeader, validate_batch
 from ..api.partitions import CheckedBatch, PartitionApi
 from ..api.topics import OFFSETS_TOPIC, Topic
 from ..errors import InvalidTopicError
-from .materialized_rules import check_not_materialized
+from .materialized_rules import check_not_derived
 from .schemas_topic import check_client_write
 
 # How long a batch waits for the writer schemas from which its event times are read.
@@ -53,4 +53,4 @@ def check_producible(topic: Topic) -> None:
     if topic.name == OFFSETS_TOPIC:
         raise InvalidTopicError(f"Cannot produce to the internal topic {topic.name!r}.")
     check_client_write(topic.name, topic.configs)
-    check_not_materialized(topic, "write to")
+    check_not_derived(topic, "write to")

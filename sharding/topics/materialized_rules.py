@@ -7,6 +7,7 @@ from ..api.materialized import ViewDefinition
 from ..api.topics import Topic
 from ..errors import InvalidConfigError, InvalidRequestError, InvalidTopicError
 from .configs import TOPIC_SETTINGS, is_restoring
+from .mirror_rules import check_not_mirror
 
 VIEWS_MAX: Final = 100
 CHAIN_LENGTH_MAX: Final = 8
@@ -16,8 +17,9 @@ _FIXED_PREFIXES: Final = (
 )  # fmt: skip
 
 
-def check_not_materialized(topic: Topic, action: str) -> None:
-    """Raise InvalidTopicError for an action such as "write to" on a materialized view."""
+def check_not_derived(topic: Topic, action: str) -> None:
+    """Raise InvalidTopicError for an action such as "write to" on a materialized view or a mirror."""
+    check_not_mirror(topic, action)
     if topic.is_materialized:
         raise InvalidTopicError(
             f"Cannot {action} {topic.name!r}, because it is a materialized view, which only follows its source."

@@ -33,6 +33,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sharding.api.backups import HIDDEN_SOURCE, Origin, SavedSource, SavedView
+from sharding.api.mirrors import MirrorState
 from sharding.topics.configs import HISTORY_REPLICATION, REMOTE_STORAGE
 
 from .errors import BackupError, DamagedBackupError, DeniedRequestError
@@ -166,6 +167,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     is_deleted: bool = False
     last_records: dict[int, tuple[int, int]] = {}
     materialized: SavedView | None = None
+    mirror: MirrorState | None = None
 
     @property
     def key_sources(self) -> tuple[str, ...]:

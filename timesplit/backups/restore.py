@@ -323,6 +323,9 @@ def _create_topic(client: NodeClient, loader: TopicLoader, replicas: int, config
         "first_offsets": loader.first_offsets,
         "origin": None if topic.history is None else msgspec.to_builtins(topic.history.origin),
     }
+    if (mirror := topic.mirror) is not None and loader.name == topic.name:
+        since_ms = mirror.caught_up_ms or mirror.source.since_ms
+        body["mirror"] = msgspec.to_builtins(msgspec.structs.replace(mirror.source, since_ms=since_ms))
     try:
         client.request("POST", "/topics", body=body)
     except ClientError:

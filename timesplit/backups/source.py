@@ -9,6 +9,7 @@ import msgspec
 
 from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import HiddenEvents, HistoryState, PartitionSources, PartitionState, SavedView, TickRecord
+from sharding.api.mirrors import MirrorState
 from sharding.topics.configs import is_tiered
 
 from ..clients.errors import RetriesExhaustedError, end_sentence
@@ -45,6 +46,7 @@ class SourceTopic:
                 f"Cannot read the settings of topic {self.name}. A backup needs the DescribeConfigs permission on it."
             )
         self.configs = cast("Mapping[str, str]", description["configs"])
+        self.mirror: MirrorState | None = msgspec.convert(description.get("mirror"), MirrorState | None)
         self.inheritable_configs = {**self.configs, **_read_held(description)}
         # For each partition, the log start to which retention or DeleteRecords have moved while it was read.
         self.moved_log_starts: dict[int, int] = {}

@@ -168,6 +168,7 @@ class TopicSaver:
             erasure_count=self._erasure_count,
             last_records=self._last_records,
             materialized=self.view,
+            mirror=source.mirror,
         )
         return self._make_result(topic)
 

@@ -164,6 +164,8 @@ def _show_warnings(topic: str, erasure: Row) -> None:
             " of this key from edges count as older than the erasure, and are dropped.",
             err=True,
         )
+    if erasure.get("was_mirrored"):
+        click.echo(f"Warning: {topic} was mirrored from Kafka, which this erasure does not reach.", err=True)
     hidden = ["a topic that you may not describe"] if erasure.get("hidden_original_count") else []
     for name in (*cast("Sequence[str]", erasure.get("restored_from", ())), *hidden):
         click.echo(

@@ -118,6 +118,8 @@ class _TopicCopy:
         target = SourceTopic(self._client, self._kafka, found or self._create_target())
         if found is not None and target.read_state(0).is_materialized:
             raise CopyError(f"Cannot copy into {self._name!r}, because it is a materialized view. Choose another name.")
+        if found is not None and found.get("is_mirror"):
+            raise CopyError(f"Cannot copy into {self._name!r}, because it is a mirror. Choose another name.")
         journal = CopyJournal(self._kafka, self._name, target.topic_id)
         # A command that is rejected must not fence a running copy.
         self._choose_configs(target, journal.state, is_path_checked=result.is_created)

@@ -14,7 +14,7 @@ from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import InvalidConfigError, TopicExistsError
 from sharding.topics.configs import AUTO_TIME_FORMAT, get_config, reads_lines
-from sharding.topics.materialized_rules import check_not_materialized
+from sharding.topics.materialized_rules import check_not_derived
 from store.inspection.fix_commands import topics_command
 
 from ...audit import AuditLog, AuditOutcome
@@ -69,7 +69,7 @@ class Databases:
         name = topic.name
         if topic.is_internal:
             raise HttpError(400, f"{name!r} is a view or an internal topic, which is read-only. Choose another name.")
-        check_not_materialized(topic, "write to")
+        check_not_derived(topic, "write to")
         if not reads_lines(topic.configs):
             command = topics_command("alter", name, LINE_FORMAT_OPTIONS)
             raise HttpError(400, f"Topic {name!r} does not store line protocol. Choose another name, or run: {command}")

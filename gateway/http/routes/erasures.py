@@ -14,6 +14,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from sharding.api.erasures import ErasureDescription, ErasuresApi
+from sharding.api.mirrors import MirrorsApi
 from sharding.api.topics import TopicsApi
 
 from ...registry.key_erasure import KeyEraser
@@ -40,6 +41,7 @@ class ErasureEndpoints:
     key_eraser: KeyEraser | None
     admission: Admission
     parts: BodyParts
+    mirrors: MirrorsApi
 
     @ApiRoute(
         "POST /topics/{topic}/erasures",
@@ -53,7 +55,7 @@ class ErasureEndpoints:
         """Erase the records of a key."""
         body = await self.admission.read_json(request, ErasureWanted)
         topic, key = request.path_params["topic"], _parse_key(body)
-        self.topics.get(topic)  # raises UnknownTopicError
+        mirror = self.mirrors.find_state(self.topics.get(topic))  # raises UnknownTopicError
         await self.parts.note_erasure(topic)
         if body.key is None or self.key_eraser is None:
             found = await self.erasures.erase(topic, key)
@@ -80,6 +82,7 @@ class ErasureEndpoints:
             "warning": warning,
             "is_ledger_full": found.is_ledger_full,
             "has_clock_jumped": found.has_clock_jumped,
+            "was_mirrored": mirror is not None,
             "restored_from": originals,
             "hidden_original_count": len(found.restored_from) - len(originals),
             "materialized_views": views,

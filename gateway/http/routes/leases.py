@@ -8,6 +8,7 @@ from starlette.responses import Response
 
 from sharding.api.node import NodeApi
 from sharding.api.streams import LeaseResult
+from sharding.topics.mirror_rules import check_not_mirror
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
 from ..admission import Admission
@@ -30,6 +31,7 @@ def lease_handler(node: NodeApi, admission: Admission) -> Handler:
         body = await admission.read_json(request, LeaseRequest)
         await node.leaders.wait_until_created(request.path_params["topic"])
         topic = node.topics.get(request.path_params["topic"])
+        check_not_mirror(topic, "write to")
         floor_ms = None if body.release else TIMESTAMP_MS_MIN if body.floor is None else body.floor
         # One user cannot release the lease of another.
         result = await node.streams.set_lease(topic, repr((str(get_requester(request).principal), body.id)), floor_ms)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from itertools import islice
-from typing import Annotated, TypeVar
+from typing import TypeVar
 
 import anyio
 import anyio.to_thread
@@ -14,6 +14,7 @@ from starlette.responses import JSONResponse, Response
 from sharding.access.interfaces import Operation, QuotaKey, Requester, ResourceType
 from sharding.api.backups import Origin
 from sharding.api.buffers import Flushed
+from sharding.api.mirrors import MirrorRecord, Offset
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.services.inserts import BatchOutcome, InsertResult, Inserts, Outcome, Stored
@@ -48,7 +49,6 @@ INLINE_BYTES_MAX = 64 * 1024
 INLINE_RECORDS_MAX = 1_000
 
 T = TypeVar("T")
-Offset = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 Setting = str | int | float | bool
 
 
@@ -76,6 +76,7 @@ class TopicWanted(msgspec.Struct, forbid_unknown_fields=True):
     configs: dict[str, Setting] = msgspec.field(default_factory=dict[str, Setting])
     first_offsets: list[Offset] = msgspec.field(default_factory=list[Offset])
     origin: Origin | None = None
+    mirror: MirrorRecord | None = None
 
 
 def setting_text(value: Setting) -> str:
@@ -101,6 +102,8 @@ async def describe_topic(node: NodeApi, topic: Topic, requester: Requester) -> d
 def _topic_json(node: NodeApi, topic: Topic, requester: Requester) -> dict[str, object]:
     schema = topic.schema
     may_describe_configs = node.access.is_allowed(requester, Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, topic.name)
+    if (mirror := msgspec.to_builtins(node.mirrors.find_state(topic))) and not may_describe_configs:
+        mirror["source"]["settings"] = {}
     return {
         "name": topic.name,
         "topic_id": str(topic.topic_id),
@@ -117,6 +120,8 @@ def _topic_json(node: NodeApi, topic: Topic, requester: Requester) -> dict[str, 
         "aggregates": [] if schema is None else [schema.key_of(column) for column in schema.aggregates],
         "indexes": [] if schema is None else [schema.key_of(column) for column in schema.indexes],
         "is_materialized": topic.is_materialized,
+        "is_mirror": topic.is_mirror,
+        "mirror": mirror,
     }
 
 
@@ -187,6 +192,7 @@ class TopicEndpoints:
                 should_expand_names=True,
                 first_offsets=body.first_offsets,
                 origin=body.origin,
+                mirror=body.mirror,
             )
         )
         audit_success(request, f"create topic {topic.name!r}")

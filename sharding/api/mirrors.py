@@ -1,0 +1,91 @@
+"""The values and operations through which `timesplit mirror` fills a topic from Apache Kafka. Data format 9."""
+
+from collections.abc import Sequence
+from typing import Annotated, Final, Protocol
+from uuid import UUID
+
+import msgspec
+
+from .topics import Topic
+
+MIRROR_MIN_FORMAT: Final = 9
+LOADS_MAX: Final = 10_000
+
+Offset = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
+SourceId = Annotated[str, msgspec.Meta(pattern=r"^[ -~]{1,255}$(?!\n)")]
+
+
+class MirrorRecord(msgspec.Struct, frozen=True):
+    """A mirror's source, with its settings as they were last copied. It stays in the catalog after a promotion.
+
+    `since_ms` is the mirror's creation, or its last catch-up before the backup from which it was restored.
+    """
+
+    cluster_id: SourceId
+    topic_id: SourceId
+    settings: dict[str, str]
+    since_ms: Offset
+    promoted_ms: Offset | None = None
+    promoted_ends: tuple[Offset, ...] = ()
+
+
+class MirrorState(msgspec.Struct, frozen=True):
+    """The mirror has everything that its source had at `caught_up_ms`, which is stored every few seconds."""
+
+    source: MirrorRecord
+    caught_up_ms: int | None
+
+
+class MirrorRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The present state of a source. `first_offsets` has the log start of each partition."""
+
+    cluster_id: SourceId
+    topic_id: SourceId
+    first_offsets: list[Offset]
+    settings: dict[str, str]
+
+
+class MirrorLoad(msgspec.Struct, frozen=True, array_like=True, tag=0):
+    """Batches for a range of offsets, whose other offsets become gaps. `log_start` is that of the source."""
+
+    topic_id: UUID
+    partition: Offset
+    offset: Offset
+    end_offset: Offset
+    content: memoryview = memoryview(b"")
+    log_start: Offset = 0
+
+
+class MirrorMark(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """All records that the source had at `read_ms` are loaded, except for any with a timestamp from `floor_ms` on.
+
+    `is_last` means that the client exits, and so will not see the partitions become idle.
+    """
+
+    topic_id: UUID
+    read_ms: Offset
+    floor_ms: Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)] | None = None
+    is_last: bool = False
+
+
+class MirrorResult(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The next load begins at `end_offset`, which may differ from the end of this one. A mark has no offsets."""
+
+    end_offset: int = -1
+    log_start: int = -1
+    error: str = ""
+    is_retriable: bool = False
+
+
+class MirrorResults(msgspec.Struct, frozen=True):
+    results: list[MirrorResult]
+    now_ms: int
+
+
+class MirrorsApi(Protocol):
+    """Any node serves these operations, and all may be repeated."""
+
+    def find_state(self, topic: Topic) -> MirrorState | None: ...
+    async def follow(self, name: str, request: MirrorRequest) -> None: ...
+    async def load(self, items: Sequence[MirrorLoad | MirrorMark]) -> MirrorResults: ...
+    async def promote(self, name: str, ends: Sequence[int]) -> None: ...

@@ -1,0 +1,99 @@
+"""Creates and promotes mirrors, and routes their loads to the leaders. Implements `api.mirrors.MirrorsApi`."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from ..api.mirrors import MirrorLoad, MirrorMark, MirrorRecord, MirrorRequest, MirrorResult, MirrorResults, MirrorState
+from ..api.topics import NewTopic, Topic, TopicAdminApi
+from ..cluster.catalog_commands import ChangeMirror, RecordCatchUps
+from ..cluster.metadata_changes import MetadataChanges
+from ..cluster.shard_access import ShardAccess
+from ..errors import InvalidPartitionsError, InvalidRequestError, ShardingError, TopicExistsError
+from ..runtime.leader_calls import call_leader
+from .loader import LOAD_MIRRORS, get_mirror, make_failure
+
+CATCH_UP_INTERVAL_MS: Final = 5_000
+# A shard without a leader must not delay the others for long.
+RETRY_S: Final = 0.5
+
+
+class MirrorService:
+    def __init__(self, access: ShardAccess, admin: TopicAdminApi, changes: MetadataChanges) -> None:
+        self._access = access
+        self._catalog = access.catalog
+        self._admin = admin
+        self._submit = partial(changes.submit, may_repeat=True)
+
+    def find_state(self, topic: Topic) -> MirrorState | None:
+        if (record := self._catalog.topics.get(topic.topic_id.bytes)) is None or record.mirror is None:
+            return None
+        return MirrorState(record.mirror, self._catalog.caught_up_ms.get(record.topic_id))
+
+    async def follow(self, name: str, request: MirrorRequest) -> None:
+        """Create a mirror, or give it the source's new partitions and the settings that were not changed here."""
+        await self._access.catalog_barrier()
+        firsts, settings = request.first_offsets, request.settings
+        if self._catalog.find_topic(name) is None:
+            mirror = MirrorRecord(request.cluster_id, request.topic_id, settings, self._access.now_ms())
+            new = NewTopic(name=name, partitions=len(firsts), configs=settings, first_offsets=firsts, mirror=mirror)
+            with suppress(TopicExistsError):
+                await self._admin.create_topic(new)
+        record, mirror = get_mirror(self._catalog.find_topic(name))
+        if (mirror.cluster_id, mirror.topic_id) != (request.cluster_id, request.topic_id):
+            raise TopicExistsError(
+                f"Topic {name!r} mirrors topic {mirror.topic_id} of cluster {mirror.cluster_id}, not"
+                f" {request.topic_id} of {request.cluster_id}. Delete it here to mirror the new topic."
+            )
+        try:
+            await self._admin.create_partitions(name, len(firsts), follows_source=True)
+        except InvalidPartitionsError:
+            if self._catalog.topics.get(record.topic_id, record).partition_count < len(firsts):
+                raise
+        own = {one: record.configs.get(one) for one, text in settings.items() if record.configs.get(one) != text}
+        if changes := {one: settings[one] for one, text in own.items() if text in {None, mirror.settings.get(one)}}:
+            await self._admin.set_topic_configs(name, changes, expected={one: own[one] for one in changes})
+        if settings != mirror.settings:
+            await self._submit(ChangeMirror(record.topic_id, replace(mirror, settings=settings)))
+
+    async def promote(self, name: str, ends: Sequence[int]) -> None:
+        await self._access.catalog_barrier()
+        if (record := self._catalog.find_topic(name)) and record.mirror and not record.is_mirror:
+            return
+        record, mirror = get_mirror(record)
+        if len(ends) != record.partition_count:
+            raise InvalidRequestError(f"Topic {name!r} has {record.partition_count} partitions. Send the end of each.")
+        promoted = replace(mirror, promoted_ms=self._access.now_ms(), promoted_ends=tuple(ends))
+        await self._submit(ChangeMirror(record.topic_id, promoted))
+
+    async def load(self, items: Sequence[MirrorLoad | MirrorMark]) -> MirrorResults:
+        """Make one call to each shard's leader, and record the catch-ups of all topics in one command."""
+        partitions = [one.partition if isinstance(one, MirrorLoad) else 0 for one in items]
+        results, by_shard = dict[int, MirrorResult](), dict[int, list[int]]()
+        for row, (item, partition) in enumerate(zip(items, partitions, strict=True)):
+            if (shard_id := self._access.find_partition_shard(item.topic_id.bytes, partition)) is None:
+                results[row] = MirrorResult(error=f"Partition {partition} does not exist here.", is_retriable=True)
+            else:
+                by_shard.setdefault(shard_id, []).append(row)
+
+        async def send(rows: list[int]) -> None:
+            request = items[rows[0]].topic_id, partitions[rows[0]], [items[row] for row in rows]
+            find_leader = partial(self._access.find_partition_leader, request[0].bytes, request[1])
+            try:
+                found = await call_leader(self._access.rpc, LOAD_MIRRORS, request, find_leader, retry_s=RETRY_S)
+            except ShardingError as error:
+                found = [replace(make_failure(error), is_retriable=True)] * len(rows)
+            results.update(zip(rows, found, strict=True))
+
+        await asyncio.gather(*map(send, by_shard.values()))
+        marks = [one for row, one in enumerate(items) if isinstance(one, MirrorMark) and not results[row].error]
+        now_ms, stored = self._access.now_ms(), self._catalog.caught_up_ms
+        times = {one.topic_id.bytes: min(one.read_ms, now_ms) for one in marks if one.floor_ms is None}
+        is_due = any(abs(time_ms - stored.get(one, 0)) >= CATCH_UP_INTERVAL_MS for one, time_ms in times.items())
+        if is_due or any(one.is_last for one in marks):
+            await self._submit(RecordCatchUps(times))
+        return MirrorResults([results[row] for row in range(len(items))], now_ms)

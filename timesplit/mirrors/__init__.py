@@ -1,0 +1,1 @@
+"""The client that mirrors topics from Apache Kafka with their offsets."""

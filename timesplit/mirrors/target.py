@@ -1,0 +1,61 @@
+"""The client of a cluster's mirror endpoints. The node that receives a request passes its parts to their leaders."""
+
+import time
+from collections.abc import Mapping, Sequence
+from uuid import UUID
+
+import msgspec
+
+from sharding.api.mirrors import LOADS_MAX, MirrorLoad, MirrorMark, MirrorResult, MirrorResults, MirrorState
+from sharding.topics.configs import has_events, is_compacted
+
+from ..clients.node_client import NodeClient, fetch_current_topics, make_path
+
+
+class TargetTopic(msgspec.Struct, frozen=True):
+    """`offsets` has the log start and the end of each partition, or None if no replica responds."""
+
+    name: str
+    topic_id: UUID
+    partitions: int
+    configs: dict[str, str] | None
+    offsets: list[tuple[int, int] | None]
+    mirror: MirrorState | None = None
+
+    @property
+    def is_stream(self) -> bool:
+        return has_events(self.configs or {}) and not is_compacted(self.configs or {})
+
+
+class MirrorTarget:
+    """The methods are thread-safe and idempotent, and raise ClientError."""
+
+    def __init__(self, client: NodeClient) -> None:
+        self._client = client
+        self._clock_offset_ms = 0
+
+    def list_topics(self) -> dict[str, TargetTopic]:
+        return {one.name: one for one in msgspec.convert(fetch_current_topics(self._client), list[TargetTopic])}
+
+    def follow(
+        self, name: str, cluster_id: str, topic_id: str, first_offsets: Sequence[int], settings: Mapping[str, str]
+    ) -> TargetTopic:
+        body = {"cluster_id": cluster_id, "topic_id": topic_id, "first_offsets": first_offsets, "settings": settings}
+        return msgspec.convert(self._client.request("PUT", make_path("topics", name, "mirror"), body=body), TargetTopic)
+
+    def load(self, items: Sequence[MirrorLoad | MirrorMark]) -> list[MirrorResult]:
+        body = msgspec.msgpack.encode(items[:LOADS_MAX])
+        found = msgspec.convert(self._client.request("POST", "/mirrors/loads", body=body), MirrorResults)
+        self._clock_offset_ms = found.now_ms - time.monotonic_ns() // 1_000_000
+        return found.results + (self.load(items[LOADS_MAX:]) if len(items) > LOADS_MAX else [])
+
+    mark = load
+
+    def read_clock_ms(self) -> int:
+        """Return a lower bound on the cluster's clock, so that this machine's clock cannot make events late."""
+        if not self._clock_offset_ms:
+            self.load([])
+        return time.monotonic_ns() // 1_000_000 + self._clock_offset_ms
+
+    def promote(self, name: str, ends: Sequence[int]) -> None:
+        self._client.request("POST", make_path("topics", name, "mirror", "promote"), body={"ends": ends})
