@@ -282,6 +282,9 @@ _KAFKA_SETTINGS = (
         minimum=1, has_effect=True,
     ),
     _flag("unclean.leader.election.enable", "false", "A replica that lacks acknowledged records is never elected."),
+    _long("remote.copy.lag.ms", 0, "The age before which records are not uploaded, in ms.", minimum=-1),
+    _long("remote.copy.lag.bytes", -1, "The size of the newest records that are not uploaded, in bytes.", minimum=-1),
+    _flag("errors.deadletterqueue.group.enable", "false", "Whether share groups may write dead letters to the topic."),
 )  # fmt: skip
 
 _TIMESPLIT_SETTINGS = (
@@ -507,6 +510,9 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "sync.schemas": SYNC_SCHEMAS_MIN_FORMAT,
     "sync.source.field": 7,
     STEP_BYTES: 9,
+    "remote.copy.lag.ms": 9,
+    "remote.copy.lag.bytes": 9,
+    "errors.deadletterqueue.group.enable": 9,
     "restoring": 7,
     "restore.id": 7,
 }
@@ -540,6 +546,8 @@ BROKER_NAMES: Final[Mapping[str, str]] = {
     "min.compaction.lag.ms": "log.cleaner.min.compaction.lag.ms",
     "min.insync.replicas": "min.insync.replicas",
     "preallocate": "log.preallocate",
+    "remote.copy.lag.bytes": "log.remote.copy.lag.bytes",
+    "remote.copy.lag.ms": "log.remote.copy.lag.ms",
     "retention.bytes": "log.retention.bytes",
     "retention.ms": "log.retention.ms",
     "segment.bytes": "log.segment.bytes",

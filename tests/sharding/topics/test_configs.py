@@ -81,6 +81,9 @@ def test_an_unknown_name_or_an_invalid_value_is_rejected(name: str, text: str) -
         ("leader.replication.throttled.replicas", ["*", "", "0:1", "0:1,1:2"], ["x", "none", "0:", "*,0:1", "0:*"]),
         ("remote.storage.enable", ["false", "true"], ["x"]),
         ("remote.log.copy.disable", ["true"], ["x"]),
+        ("remote.copy.lag.ms", ["-1", "0", "60000"], ["-2"]),
+        ("remote.copy.lag.bytes", ["-1", "1024"], ["-2"]),
+        ("errors.deadletterqueue.group.enable", ["true"], ["x"]),
         ("remote.log.delete.on.disable", ["true"], ["x"]),
         ("min.cleanable.dirty.ratio", ["1e-1", " .5", "1"], ["nan", "inf", "0_1", ""]),
         ("local.retention.ms", ["-2", "99"], ["-3"]),
@@ -132,6 +135,7 @@ def test_a_topic_default_equals_the_corresponding_broker_config() -> None:
     assert {name for name in TOPIC_SETTINGS if name not in BROKER_NAMES} - TIMESPLIT_SETTING_NAMES == {
         "follower.replication.throttled.replicas", "leader.replication.throttled.replicas",
         "remote.storage.enable", "remote.log.copy.disable", "remote.log.delete.on.disable",
+        "errors.deadletterqueue.group.enable",
     }  # fmt: skip
 
 
