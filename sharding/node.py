@@ -147,6 +147,7 @@ class Node:
                 GroupTopics(self.catalog, self.topics),
                 core.catalog_barrier,
                 lambda: core.catalog_shard.group.leader_id is None,
+                self.access,
             ),
             limits=parts.groups,
             clock=clock,

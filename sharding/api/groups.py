@@ -4,6 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
+from ..access.interfaces import Requester
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinSpec:
@@ -109,6 +111,7 @@ class ConsumerHeartbeat(NamedTuple):
     pattern: str | None = None
     assignor: str | None = None
     owned: frozenset[tuple[bytes, int]] | None = None
+    requester: Requester | None = None
 
 
 class HeartbeatResult(NamedTuple):

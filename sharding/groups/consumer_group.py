@@ -124,14 +124,25 @@ class ConsumerGroupState:
 
 
 class TopicMetadata(NamedTuple):
-    """The catalog's data for a group's subscriptions: ids by name, partition counts by id, and names by pattern."""
+    """The catalog's data for a group's subscriptions: ids by name, partition counts by id, and names by pattern.
+
+    `hidden` has, by member id, the ids of the topics that the member's pattern must not match because of the ACLs.
+    """
 
     ids: Mapping[str, bytes]
     partition_counts: Mapping[bytes, int]
     matches: Mapping[str, Sequence[str]]
+    hidden: Mapping[str, frozenset[bytes]] = {}
 
     def find_subscribed(self, member: ConsumerMember) -> frozenset[bytes]:
-        names = (*member.names, *self.matches.get(member.pattern, ()))
+        matching = self._find_ids(self.matches.get(member.pattern, ()))
+        return self._find_ids(member.names) | matching.difference(self.hidden.get(member.member_id, ()))
+
+    def has_hidden_target(self, member: ConsumerMember) -> bool:
+        hidden = self.hidden.get(member.member_id)
+        return bool(hidden and (hidden & {topic_id for topic_id, _ in member.target}) - self._find_ids(member.names))
+
+    def _find_ids(self, names: Sequence[str]) -> frozenset[bytes]:
         return frozenset(self.ids[name] for name in names if name in self.ids)
 
 
@@ -268,7 +279,8 @@ class GroupUpdate:
 
     def update_targets(self) -> None:
         """Run the assignor if the members, their subscriptions or the subscribed topics have changed."""
-        if self._list_subscribed_topics() != self._state.topics and self._epoch == self._state.epoch:
+        is_revoked = any(map(self._topics.has_hidden_target, self._members.values()))
+        if (is_revoked or self._list_subscribed_topics() != self._state.topics) and self._epoch == self._state.epoch:
             self._epoch += 1
         if self._epoch == self._target_epoch:
             return

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, Protocol
 
 from raft.clock import Clock
 
+from ..access.interfaces import Requester
 from ..api.groups import ConsumerHeartbeat, HeartbeatResult
 from ..errors import (
     FencedInstanceIdError,
@@ -120,6 +121,7 @@ class _ActiveGroup:
     migration: "asyncio.Future[object] | None" = None
     waiting: list[_PendingRequest] = field(default_factory=list[_PendingRequest])
     act_by_ms: dict[str, int] = field(default_factory=dict[str, int])
+    requesters: dict[str, Requester | None] = field(default_factory=dict[str, Requester | None])
 
 
 class ConsumerGroupCoordinator:
@@ -193,7 +195,10 @@ class ConsumerGroupCoordinator:
         if active is None or state is None or active.is_writing or active.topics_version != self._topics.change_count:
             return None
         if (response := try_idle_response(state, request)) is not None:
-            self._extend_session(group_id, active, state.members[request.member_id])
+            member = state.members[request.member_id]
+            if member.pattern and active.requesters.get(member.member_id) != request.requester:
+                return None
+            self._extend_session(group_id, active, member)
         return response
 
     def on_session_end(self, session: Session) -> None:
@@ -382,7 +387,11 @@ class ConsumerGroupCoordinator:
         names |= {name for beat in heartbeats for name in beat.names or ()}
         names |= {name for one in joining for name in list_topic_names(one)}
         patterns = {member.pattern for member in state.members.values()} | {beat.pattern or "" for beat in heartbeats}
-        update = GroupUpdate(state, self._topics.resolve(names, patterns - {""}), members_max=self._members_max)
+        active = self._active[group_id]
+        active.requesters = {member_id: active.requesters.get(member_id) for member_id in state.members}
+        active.requesters |= {beat.member_id: beat.requester for beat in heartbeats}
+        topics = self._topics.apply_acls(self._topics.resolve(names, patterns - {""}), state, active.requesters)
+        update = GroupUpdate(state, topics, members_max=self._members_max)
         if adopted is not None:
             update.adopt(adopted.generation, adopted.members)
         applied: list[tuple[_PendingRequest, AppliedRequest | ShardingError]] = []

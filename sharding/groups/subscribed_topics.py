@@ -2,10 +2,13 @@
 
 Patterns use RE2, which needs linear time and bounded memory for any input. They are matched in a thread, and again
 after topics were created or deleted. Until then a group uses the previous matches.
+
+A member's pattern matches only the topics that the sender of its last heartbeat may describe.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import cache
 from typing import Final, NamedTuple
 
 import anyio
@@ -13,8 +16,9 @@ import anyio.to_thread
 
 from raft.tasks import start_task
 
+from ..access.interfaces import AccessApi, Operation, Requester, ResourceType
 from ..errors import CoordinatorLoadingError, InvalidPatternError, ShardingError
-from .consumer_group import TopicMetadata
+from .consumer_group import ConsumerGroupState, TopicMetadata
 
 PATTERN_CHARS_MAX: Final = 1_024
 PATTERNS_MAX: Final = 10_000
@@ -42,8 +46,13 @@ class SubscribedTopics:
     """
 
     def __init__(
-        self, known: Callable[[], KnownTopics], barrier: Callable[[], Awaitable[None]], is_cut_off: Callable[[], bool]
+        self,
+        known: Callable[[], KnownTopics],
+        barrier: Callable[[], Awaitable[None]],
+        is_cut_off: Callable[[], bool],
+        access: AccessApi,
     ) -> None:
+        self.access = access
         self.known = known
         self.barrier = barrier
         self.is_cut_off = is_cut_off
@@ -55,11 +64,11 @@ class SubscribedTopics:
 
     @property
     def change_count(self) -> int:
-        """A counter that increases whenever the result of `resolve` may have changed."""
+        """A counter that increases whenever the result of `resolve` or `apply_acls` may have changed."""
         if (known := self.known()) is not self._seen:
             self._seen = known
             self._change_count += 1
-        return self._change_count
+        return self._change_count + self.access.acl_change_count
 
     def resolve(self, names: Iterable[str], patterns: Iterable[str]) -> TopicMetadata:
         """Return the ids and partition counts of the existing topics that have these names or match these patterns."""
@@ -74,6 +83,25 @@ class SubscribedTopics:
             if name in known.topics
         }
         return TopicMetadata({name: topic_id for name, (topic_id, _) in found.items()}, dict(found.values()), matches)
+
+    def apply_acls(
+        self, topics: TopicMetadata, state: ConsumerGroupState, requesters: Mapping[str, Requester | None]
+    ) -> TopicMetadata:
+        """Hide topics from the patterns of members. One that has not reached this coordinator yet adds no topic."""
+        if not topics.matches or not self.access.has_acls:
+            return topics
+
+        @cache
+        def list_hidden(requester: Requester | None) -> frozenset[bytes]:
+            if requester is None:
+                return frozenset(topics.ids.values()).difference(dict(state.topics))
+            return frozenset(
+                topic_id
+                for name, topic_id in topics.ids.items()
+                if not self.access.is_allowed(requester, Operation.DESCRIBE, ResourceType.TOPIC, name)
+            )
+
+        return topics._replace(hidden={member_id: list_hidden(one) for member_id, one in requesters.items()})
 
     async def catch_up(self, patterns: Iterable[str] = ()) -> None:
         """Catch up with the catalog, and match these patterns again. Raises: CoordinatorLoadingError."""

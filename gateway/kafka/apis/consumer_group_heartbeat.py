@@ -39,6 +39,7 @@ async def handle(request: ConsumerGroupHeartbeatRequest, context: RequestContext
         owned=None
         if owned is None
         else frozenset((bytes(one.topic_id), index) for one in owned for index in one.partitions),
+        requester=context.requester,
     )
     try:
         check_group(context, Operation.READ, request.group_id)

@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 
 from raft.errors import EntryTooLargeError, LogFullError
+from sharding.access.interfaces import AclFilter, Principal, Requester
 from sharding.api.groups import CommittedOffset, ConsumerHeartbeat
 from sharding.api.transactions import OffsetCommitSpec
 from sharding.errors import (
@@ -22,6 +23,7 @@ from sharding.groups.coordinator_state import compute_slot
 from sharding.groups.subscribed_topics import KnownTopics
 from sharding.groups.subscriptions import read_assignment
 from sharding.groups.values import GroupLimits, TransactionRef
+from tests.sharding.access.samples import acl
 from tests.sharding.groups.group_driver import make_join_spec
 from tests.sharding.groups.members import subscription_bytes
 from tests.sharding.groups.test_group_coordinator import CoordinatorNode, run_ready_callbacks
@@ -201,3 +203,29 @@ async def test_a_classic_member_gets_its_full_assignment_from_a_newly_started_co
     old = await again.groups.join(replace(spec, member_id=old.member_id))
     synced = await again.groups.sync("g", old.generation, old.member_id, None, {})
     assert len(read_assignment(synced.assignment)) == 4
+
+
+async def test_a_pattern_follows_the_acls_of_each_member_and_a_new_coordinator_keeps_the_assignment() -> None:
+    node, known = CoordinatorNode(), KnownTopics(TOPICS, list(TOPICS))
+    access, node.groups.topics.known = node.groups.topics.access, lambda: known
+    users = {name: Requester(Principal(name), "127.0.0.1") for name in "ab"}
+    await access.add_acls([acl(f"User:{name}", name="t") for name in users])
+    epochs = {name: await join_group(node, name, names=(), pattern=".*", requester=users[name]) for name in users}
+    owned = dict.fromkeys(users)
+
+    async def list_readers_of_u() -> list[str]:
+        for name in [*users] * 4:
+            beat = ConsumerHeartbeat(name, epochs[name], owned=owned[name], requester=users[name])
+            _, epochs[name], assigned = await node.groups.consumer_heartbeat("g", beat)
+            owned[name] = None if assigned == owned[name] else assigned
+        members = node.groups.describe("g").assigned
+        return [one.member_id for one in members for topic_id, _ in one.partitions if topic_id == TOPICS["u"][0]]
+
+    assert await list_readers_of_u() == []
+    node, before = node.crash(), dict(epochs)
+    node.groups.topics.access, node.groups.topics.known = access, lambda: known
+    assert (await list_readers_of_u(), epochs) == ([], before)
+    for name in "ba":
+        await access.remove_acls([AclFilter(name="u")])
+        await access.add_acls([acl(f"User:{name}", name="u")])
+        assert await list_readers_of_u() == [name] * 2

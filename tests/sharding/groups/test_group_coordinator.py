@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from raft.errors import LogFullError
+from sharding.access.interfaces import ANONYMOUS
 from sharding.api.groups import CommittedOffset, GroupsApi, JoinResult, SyncResult
 from sharding.api.transactions import OffsetCommitSpec
 from sharding.cluster.data_shards import DATA_COMMANDS
@@ -38,6 +39,7 @@ from sharding.shards.shard import Shard, ShardResources
 from tests.sharding.groups.group_driver import SESSION_MS, make_join_spec
 from tests.sharding.groups.test_offsets_and_slots import subscription
 from tests.support.fake_clock import FakeClock
+from tests.support.memory_access import memory_access
 from tests.support.memory_group import MemoryDisk, MemoryGroup
 
 LOG = logging.getLogger("test")
@@ -70,7 +72,7 @@ class CoordinatorNode:
         self.raft = MemoryGroup(self.shard, self.disk)
         self.shard.attach(self.raft)
         self.groups = GroupService(
-            SubscribedTopics(lambda: NO_TOPICS, AsyncMock(), lambda: False),
+            SubscribedTopics(lambda: NO_TOPICS, AsyncMock(), lambda: False, memory_access([ANONYMOUS])),
             limits=limits,
             clock=self.clock,
             wall_ms=lambda: WALL_MS,
@@ -563,7 +565,7 @@ async def test_closing_the_coordinator_fails_waiting_requests() -> None:
 async def test_group_whose_slot_is_on_another_node_is_not_coordinated_here() -> None:
     node = CoordinatorNode()
     other = GroupService(
-        SubscribedTopics(lambda: NO_TOPICS, AsyncMock(), lambda: False),
+        SubscribedTopics(lambda: NO_TOPICS, AsyncMock(), lambda: False, memory_access([ANONYMOUS])),
         limits=LIMITS,
         clock=node.clock,
         wall_ms=lambda: 0,
