@@ -7,9 +7,11 @@
     ssl.truststore.location=ca.pem
 
 Unrelated properties, such as timeouts and buffer sizes, are ignored. The syntax follows `java.util.Properties.load`.
+The names of librdkafka are accepted too. Its files are in UTF-8 and have no escapes.
 """
 
 import re
+from codecs import BOM_UTF8
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
@@ -25,18 +27,22 @@ _CONTINUED: Final = re.compile(r"(?:^|[^\\])(?:\\\\)*\\$")
 _ENTRY: Final = re.compile(r"((?:\\.|[^\\=:\s])*)\s*[=:]?\s*(.*)", re.DOTALL)
 _ESCAPED: Final = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|(.))", re.DOTALL)
 _SPECIAL: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
-_OPTION: Final = re.compile(r'(\w+)\s*=\s*(?:"((?:\\.|[^"\\])*)"|([^\s";]+))')
-_UNSUPPORTED: Final = ("ssl.truststore.certificates", "ssl.keystore.key", "ssl.keystore.certificate.chain")
+_OPTION: Final = re.compile(r"""(\w+)\s*=\s*(?:(["'])((?:\\.|(?!\2)[^\\])*)\2|([^\s";]+))""")
+_LIBRDKAFKA: Final = re.compile(r"^[ \t]*(sasl\.username|sasl\.password)[ \t]*=[ \t]*(.*?)[ \t\r]*$", re.MULTILINE)
+_UNSUPPORTED: Final = (
+    "ssl.truststore.certificates", "ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.ca.pem", "ssl.key.pem",
+)  # fmt: skip
 
 
 def read_credentials(path: Path) -> Credentials:
     """Read credentials from a Kafka properties file. Raises SettingsError, whose message never contains a secret."""
     try:
-        properties = parse_properties(path.read_bytes().decode("latin-1"))
+        content = path.read_bytes().removeprefix(BOM_UTF8)
     except OSError as error:
         raise SettingsError(f"Cannot read {path}: {error.strerror}.") from error
+    properties = {name: text.strip() for name, text in parse_properties(content.decode("latin-1")).items()}
     try:
-        return _to_credentials(properties)
+        return _to_credentials(properties | dict(_LIBRDKAFKA.findall(content.decode(errors="replace"))))
     except SettingsError as error:
         raise SettingsError(f"{path}: {error}") from error
 
@@ -74,10 +80,10 @@ def _unescape(text: str) -> str:
 
 
 def _to_credentials(properties: Mapping[str, str]) -> Credentials:
-    protocol = properties.get("security.protocol", "").strip().upper()
+    protocol = properties.get("security.protocol", "").upper()
     if protocol and protocol not in SecurityProtocol.__members__:
         raise SettingsError(f"security.protocol must be one of {', '.join(SecurityProtocol)}, not {protocol!r}.")
-    mechanism = properties.get("sasl.mechanism", "").strip()
+    mechanism = properties.get("sasl.mechanism") or properties.get("sasl.mechanisms", "")
     if mechanism and mechanism not in MECHANISMS:
         raise SettingsError(f"sasl.mechanism must be one of {', '.join(MECHANISMS)}, not {mechanism!r}.")
     if unsupported := [name for name in _UNSUPPORTED if properties.get(name)]:
@@ -89,13 +95,15 @@ def _to_credentials(properties: Mapping[str, str]) -> Credentials:
         if properties.get(f"{store}.location") and properties.get(f"{store}.type", PEM).upper() != PEM:
             raise SettingsError(f"{store}.type must be PEM, not {properties[f'{store}.type']!r}.")
     login = _parse_jaas_options(properties.get("sasl.jaas.config", ""))
+    ca_file = properties.get("ssl.truststore.location") or properties.get("ssl.ca.location", "")
     return Credentials(
-        user=login.get("username", ""),
-        password=login.get("password", ""),
-        ca_file=properties.get("ssl.truststore.location", ""),
-        certificate=properties.get("ssl.keystore.location", ""),
+        user=login.get("username") or properties.get("sasl.username", ""),
+        password=login.get("password") or properties.get("sasl.password", ""),
+        ca_file="" if ca_file == "probe" else ca_file,
+        certificate=properties.get("ssl.keystore.location") or properties.get("ssl.certificate.location", ""),
+        key_file="" if properties.get("ssl.keystore.location") else properties.get("ssl.key.location", ""),
         key_password=properties.get("ssl.key.password", ""),
-        checks_host=properties.get("ssl.endpoint.identification.algorithm", "https") != "",
+        checks_host=properties.get("ssl.endpoint.identification.algorithm", "https") not in {"", "none"},
         protocol=protocol,
         mechanism=mechanism,
         servers=properties.get("bootstrap.servers", ""),
@@ -104,7 +112,7 @@ def _to_credentials(properties: Mapping[str, str]) -> Credentials:
 
 def _parse_jaas_options(jaas: str) -> Mapping[str, str]:
     """Parse the options of the login module in a `sasl.jaas.config` value."""
-    found = {one[1]: one[3] or re.sub(r"\\(.)", r"\1", one[2]) for one in _OPTION.finditer(jaas)}
+    found = {one[1]: one[4] or re.sub(r"\\(.)", r"\1", one[3]) for one in _OPTION.finditer(jaas)}
     if jaas.strip() and not found.get("username"):
         raise SettingsError("sasl.jaas.config has no username.")
     return found

@@ -17,14 +17,17 @@ from gateway.wire.headers import (
     response_header_version,
 )
 from gateway.wire.messages import (
+    api_versions,
     create_topics,
     delete_topics,
+    describe_acls,
     describe_configs,
     fetch,
     find_coordinator,
     init_producer_id,
     join_group,
     leave_group,
+    list_groups,
     list_offsets,
     metadata,
     offset_commit,
@@ -78,6 +81,15 @@ LEAVE_GROUP: Final = ClientApi(
 )
 SYNC_GROUP: Final = ClientApi(
     14, 4, sync_group.FLEXIBLE_FROM, sync_group.REQUEST_ENCODERS, sync_group.RESPONSE_DECODERS
+)
+LIST_GROUPS: Final = ClientApi(
+    16, 4, list_groups.FLEXIBLE_FROM, list_groups.REQUEST_ENCODERS, list_groups.RESPONSE_DECODERS
+)
+API_VERSIONS: Final = ClientApi(
+    18, 0, api_versions.FLEXIBLE_FROM, api_versions.REQUEST_ENCODERS, api_versions.RESPONSE_DECODERS
+)
+DESCRIBE_ACLS: Final = ClientApi(
+    29, 2, describe_acls.FLEXIBLE_FROM, describe_acls.REQUEST_ENCODERS, describe_acls.RESPONSE_DECODERS
 )
 DESCRIBE_CONFIGS: Final = ClientApi(
     32, 4, describe_configs.FLEXIBLE_FROM, describe_configs.REQUEST_ENCODERS, describe_configs.RESPONSE_DECODERS

@@ -14,7 +14,7 @@ from ..errors import LoginError
 from .connection import SASL_AUTHENTICATE, SASL_HANDSHAKE, ClientConnection
 from .listener_selection import Servers
 from .scram import MECHANISMS, PLAIN, ScramLogin
-from .tls_diagnostics import make_certificate_error
+from .tls_diagnostics import CA_OPTION, make_certificate_error
 
 NONCE_BYTES: Final = 24
 
@@ -26,11 +26,12 @@ class Connector:
     on.
     """
 
-    def __init__(self, servers: Servers, client_id: str) -> None:
+    def __init__(self, servers: Servers, client_id: str, ca_option: str = CA_OPTION) -> None:
         """Raises SettingsError if the TLS files cannot be loaded."""
         self._credentials = servers.credentials
         self._protocol = servers.protocol
         self._client_id = client_id
+        self._ca_option = ca_option
         self._tls = servers.credentials.make_tls_context() if servers.protocol.has_tls else None
         self._mechanism = servers.credentials.mechanism or MECHANISMS[0]
 
@@ -57,7 +58,7 @@ class Connector:
         try:
             return ClientConnection(address, self._client_id, self._tls)
         except ssl.SSLCertVerificationError as error:
-            raise make_certificate_error(f"{address[0]}:{address[1]}", error) from error
+            raise make_certificate_error(f"{address[0]}:{address[1]}", error, self._ca_option) from error
 
     def _choose_mechanism(self, offered: Sequence[str]) -> str:
         """Choose one of the SASL mechanisms that a node offers. PLAIN is chosen only over TLS.

@@ -24,6 +24,7 @@ class Credentials:
     password: str = field(default="", repr=False)
     ca_file: str = ""
     certificate: str = ""
+    key_file: str = ""
     key_password: str = field(default="", repr=False)
     checks_host: bool = True
     protocol: str = ""
@@ -46,14 +47,15 @@ class Credentials:
     def make_tls_context(self) -> ssl.SSLContext:
         """Create a client TLS context. Raises SettingsError if a certificate file cannot be loaded."""
         try:
-            context = ssl.create_default_context(cafile=self.ca_file or None)
+            kind = "capath" if Path(self.ca_file).is_dir() else "cafile"
+            context = ssl.create_default_context(ssl.Purpose.SERVER_AUTH, **{kind: self.ca_file or None})
             if self.certificate:
                 # The callback keeps OpenSSL from prompting for a password.
-                context.load_cert_chain(self.certificate, password=lambda: self.key_password)
+                context.load_cert_chain(self.certificate, self.key_file or None, lambda: self.key_password)
         except (OSError, ValueError) as error:
             # Absolute paths show where the files were expected, whatever the working directory is.
-            files = " and ".join(str(Path(one).absolute()) for one in (self.ca_file, self.certificate) if one)
-            raise SettingsError(f"Cannot load {files}: {error}") from error
+            paths = [str(Path(one).absolute()) for one in (self.ca_file, self.certificate, self.key_file) if one]
+            raise SettingsError(f"Cannot load {' and '.join(paths)} as PEM: {error}") from error
         context.check_hostname = self.checks_host
         return context
 

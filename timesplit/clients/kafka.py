@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, Self, TypeVar, cast
 from gateway.wire.error_codes import ErrorCode
 from gateway.wire.errors import WireError
 from gateway.wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from gateway.wire.messages.find_coordinator import FindCoordinatorRequest
 from gateway.wire.messages.init_producer_id import InitProducerIdRequest
 from gateway.wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -22,9 +22,10 @@ from gateway.wire.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from gateway.wire.messages.offset_fetch import OffsetFetchRequest
+from gateway.wire.primitives import INT32
 from store.errors import BatchError
 from store.model import source_configs
-from store.records.batches import BatchHeader, Buffer, Producer, check_crc, split_batches
+from store.records.batches import PREFIX_BYTES, BatchHeader, Buffer, Producer, check_crc, read_header
 
 from .connection import (
     CLIENT_ID,
@@ -119,7 +120,7 @@ class KafkaCluster:
     def __init__(self, servers: Servers, client_id: str = CLIENT_ID) -> None:
         """Raises SettingsError if the TLS files cannot be loaded."""
         self._connector = Connector(servers, client_id)
-        self._addresses = [_parse_address(address) for address in servers.addresses]
+        self._addresses = [parse_address(address) for address in servers.addresses]
         self._connections: dict[Address, NodeConnection] = {}
         self._leaders: dict[TopicPartition, Address] = {}
 
@@ -299,9 +300,7 @@ class KafkaCluster:
             by_leader.setdefault(id(connection), (connection, []))[1].append(partition)
         for connection, led in by_leader.values():
             for timestamp in timestamps:
-                request = ListOffsetsRequest(
-                    isolation_level=int(is_read_committed), topics=_make_list_offsets_topics(led, timestamp)
-                )
+                request = make_list_offsets(dict.fromkeys(led, -1), timestamp, int(is_read_committed))
                 connection.send(LIST_OFFSETS, request)
         found: dict[int, dict[TopicPartition, int]] = {timestamp: {} for timestamp in timestamps}
         for connection, _ in by_leader.values():
@@ -337,19 +336,13 @@ class KafkaCluster:
         if ErrorCode(found.error_code) is ErrorCode.OFFSET_OUT_OF_RANGE:
             return [], set()
         check_code(found.error_code, f"fetching offset {offset}")
-        if not found.records:
-            raise RetriableKafkaError(f"Offset {offset} is not available yet.")
-        records = memoryview(cast("Buffer", found.records))
-        batches: list[RawBatch] = []
         try:
-            for position, header in split_batches(records):
-                content = records[position : position + header.length_bytes]
-                check_crc(content, header)
-                batches.append(RawBatch(content, header))
+            batches, hidden = split_fetched(found)
         except BatchError as error:
             raise RetriableKafkaError(f"A batch at or after offset {offset} is corrupt: {error}") from error
-        aborted = [(one.first_offset, one.producer_id) for one in found.aborted_transactions or ()]
-        return batches, _find_hidden_batches(batches, aborted) if is_read_committed else set()
+        if not batches:
+            raise RetriableKafkaError(f"Offset {offset} is not available yet.")
+        return batches, hidden if is_read_committed else set()
 
     def connect_to_coordinator(self, group: str) -> NodeConnection:
         found = self._connect_to_any().call(FIND_COORDINATOR, FindCoordinatorRequest(group, 0))
@@ -404,9 +397,23 @@ class KafkaCluster:
         self._leaders.clear()
 
 
-def _parse_address(address: str) -> Address:
+def parse_address(address: str) -> Address:
     host, _, port = address.rpartition(":")
     return host.strip("[]"), int(port)
+
+
+def split_fetched(found: PartitionData, batches_max: int | None = None) -> tuple[list[RawBatch], set[int]]:
+    """Return the complete batches, and the base offsets of those that a committed read skips. Raises BatchError."""
+    records, batches, position = memoryview(cast("Buffer", found.records or b"")), list[RawBatch](), 0
+    while (body := position + PREFIX_BYTES) <= len(records) and len(batches) != batches_max:
+        end = body + max(0, INT32.unpack_from(records, body - INT32.size)[0])
+        if end > len(records):
+            break  # Kafka cuts a response at its size limit, even inside a batch.
+        content, position = records[position:end], end
+        check_crc(content, header := read_header(content))
+        batches.append(RawBatch(content, header))
+    aborted = [(one.first_offset, one.producer_id) for one in found.aborted_transactions or ()]
+    return batches, _find_hidden_batches(batches, aborted)
 
 
 def _find_hidden_batches(batches: Sequence[RawBatch], aborted: Iterable[tuple[int, int]]) -> set[int]:
@@ -426,11 +433,12 @@ def _find_hidden_batches(batches: Sequence[RawBatch], aborted: Iterable[tuple[in
     return hidden
 
 
-def _make_list_offsets_topics(topic_partitions: Sequence[TopicPartition], timestamp: int) -> list[ListOffsetsTopic]:
+def make_list_offsets(epochs: Mapping[TopicPartition, int], timestamp: int, isolation_level: int) -> ListOffsetsRequest:
     topics: dict[str, list[ListOffsetsPartition]] = {}
-    for topic, partition in topic_partitions:
-        topics.setdefault(topic, []).append(ListOffsetsPartition(partition, -1, timestamp))
-    return [ListOffsetsTopic(topic, partitions) for topic, partitions in topics.items()]
+    for (topic, partition), leader_epoch in epochs.items():
+        topics.setdefault(topic, []).append(ListOffsetsPartition(partition, leader_epoch, timestamp))
+    # Kafka ignores the isolation level unless the replica id is -1.
+    return ListOffsetsRequest(-1, isolation_level, [ListOffsetsTopic(*one) for one in topics.items()])
 
 
 def check_code(code: int, what: str) -> None:

@@ -5,18 +5,19 @@ from typing import Final
 
 from ..errors import LoginError
 
+CA_OPTION: Final = "--ca-file (ca_file in Python)"
 # OpenSSL's X509_V_ERR_* codes.
 EXPIRED: Final = 10
 NAME_MISMATCH: Final = frozenset({62, 64})
 """The codes for a certificate that does not match the requested host name or IP address."""
 
 
-def make_certificate_error(address: str, error: ssl.SSLCertVerificationError) -> LoginError:
+def make_certificate_error(address: str, error: ssl.SSLCertVerificationError, ca_option: str = CA_OPTION) -> LoginError:
     """Return a LoginError with advice for a certificate that failed verification. `address` is HOST:PORT."""
     if error.verify_code == EXPIRED:
         advice = "Renew the certificate on the node."
     elif error.verify_code in NAME_MISMATCH:
         advice = "Connect to the node by a name that is in its certificate."
     else:
-        advice = "Pass the certificate of the signing CA with --ca-file (ca_file in Python)."
+        advice = f"Pass the certificate of the signing CA with {ca_option}."
     return LoginError(f"The certificate of {address} is not trusted ({error.verify_message.rstrip('.')}). {advice}")

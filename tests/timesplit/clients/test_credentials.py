@@ -137,3 +137,21 @@ async def test_client_and_node_prove_to_each_other_that_they_know_the_password(m
 def test_an_invalid_scram_challenge_gets_no_proof(server_message: bytes) -> None:
     with pytest.raises(LoginError):
         ScramLogin("ann", "secret", Mechanism.SCRAM_SHA_256, "mine").make_final_message(server_message)
+
+
+def test_a_jaas_login_may_use_single_quotes(tmp_path: Path) -> None:
+    (path := tmp_path / "client.properties").write_text(f"""{JAAS} username='KEY' password='a"b; c=d';""")
+    assert read_credentials(path) == Credentials(user="KEY", password='a"b; c=d')
+
+
+def test_a_librdkafka_file_is_read_without_escapes(tmp_path: Path) -> None:
+    lines = [
+        "security.protocol=sasl_ssl", "sasl.mechanisms=PLAIN", "sasl.username=zoë", r"sasl.password=a\tb=c",
+        "#sasl.password=old", "ssl.ca.location=ca.pem ", "ssl.certificate.location=me.pem", "ssl.key.location=me.key",
+        "ssl.endpoint.identification.algorithm=none",
+    ]  # fmt: skip
+    (path := tmp_path / "kcat.conf").write_bytes("\r\n".join(lines).encode("utf-8-sig"))
+    assert read_credentials(path) == Credentials(
+        user="zoë", password=r"a\tb=c", ca_file="ca.pem", certificate="me.pem", key_file="me.key", checks_host=False,
+        protocol="SASL_SSL", mechanism="PLAIN",
+    )  # fmt: skip

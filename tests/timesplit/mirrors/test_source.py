@@ -1,0 +1,189 @@
+"""Reading a mirror's source: committed batches, failures by topic, and sources that are rejected."""
+
+import random
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from store.encoding.compression import Compression
+from store.records.batches import locate_records, split_batches
+from tests.support.fake_kafka import FakeKafka
+from timesplit.clients import kafka as client
+from timesplit.errors import SettingsError
+from timesplit.mirrors.brokers import SourceError, SourceUnavailableError
+from timesplit.mirrors.settings import fetch_settings
+from timesplit.mirrors.source import Source, load_servers
+
+EVENT = (1_000, b"key", b"value")
+A, B = ("a", 0), ("b", 0)
+
+
+@pytest.fixture
+def kafka() -> Iterator[FakeKafka]:
+    with FakeKafka(brokers=2) as fake:
+        for name in "ab":
+            fake.create(name)
+            fake.append(name, 0, [EVENT])
+        yield fake
+
+
+@pytest.fixture
+def source(kafka: FakeKafka) -> Iterator[Source]:
+    with Source(load_servers(kafka.address, None)) as opened:
+        yield opened
+
+
+def write_history(kafka: FakeKafka, partition: int, rng: random.Random) -> None:
+    log = kafka.topics["t"].logs[partition]
+    for _ in range(40):
+        producer = rng.choice([None, 1, 2])
+        events = [(rng.randrange(9_999), b"k", rng.randbytes(rng.randrange(99))) for _ in range(rng.randint(1, 5))]
+        kafka.append("t", partition, events, producer, rng.choice([*Compression]))
+        if producer and rng.random() < 0.5:
+            kafka.end_transaction("t", partition, producer, commit=rng.random() < 0.5)
+    kafka.compact("t", partition, {*rng.sample(range(log.end), 30), *range(log.end - 8, log.end)})
+    kafka.delete_records("t", partition, rng.randrange(10))
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_fetches_of_any_size_return_exactly_the_committed_records(kafka: FakeKafka, source: Source, seed: int) -> None:
+    rng, keys = random.Random(seed), [("t", index) for index in range(5)]
+    kafka.versions[1] = 12 + seed % 2
+    kafka.create("t", len(keys), {"cleanup.policy": "compact"})
+    for _, index in keys:
+        write_history(kafka, index, rng)
+    assert source.check() == kafka.cluster_id
+    positions, ends = source.list_offsets(keys, "start").found, source.list_offsets(keys, "stable").found
+    found = {key: list[object]() for key in keys}
+    for _ in range(300):
+        behind = {key: at for key, at in positions.items() if at < ends[key]}
+        for key, one in source.fetch(behind, rng.randrange(3_000), rng.randint(1, 9)).found.items():
+            assert one.offsets.start == positions[key]
+            positions[key] = one.offsets.stop
+            for at, header in split_batches(one.content):
+                rows = locate_records(one.content[at : at + header.length_bytes])
+                found[key] += zip(rows.offsets.tolist(), rows.timestamps.tolist(), rows.values(), strict=True)
+    assert positions == ends
+    assert found == {key: [(one.offset, one.timestamp_ms, one.value) for one in kafka.records(*key)] for key in keys}
+
+
+def test_the_client_of_backups_reads_cut_responses_up_to_an_open_transaction(
+    kafka: FakeKafka, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client, "FETCH_BYTES", 100)
+    kafka.append(*A, [EVENT])
+    kafka.append(*A, [EVENT], producer_id=1)
+    with client.KafkaCluster(load_servers(kafka.address, None)) as cluster:
+        assert cluster.fetch_bounds([A], is_read_committed=True)[A].end == 2
+        assert [one.header.base_offset for one in cluster.read_batches(A, 0, 2)] == [0, 1]
+
+
+def test_partitions_share_one_request_and_take_turns(kafka: FakeKafka, source: Source) -> None:
+    for served in (A, B, A):
+        source.describe(["a", "b"])
+        assert [key for key, one in source.fetch({A: 0, B: 0}, 1).found.items() if one.offsets] == [served]
+    assert kafka.request_counts["fetch"] == 3
+
+
+@pytest.mark.parametrize(("policy", "end"), [("compact,delete", 1), ("delete", 0)])
+def test_an_empty_response_is_a_gap_only_in_a_compacted_topic(
+    kafka: FakeKafka, source: Source, policy: str, end: int
+) -> None:
+    kafka.topics["a"].configs["cleanup.policy"] = policy
+    kafka.compact(*A, [0])
+    source.check()
+    assert source.fetch({A: 0}).found[A].offsets.stop == end
+
+
+@pytest.mark.parametrize("version", [12, 13])
+@pytest.mark.parametrize("fault", ["down", "election", "no leader", "recreated"])
+def test_a_fault_delays_only_its_topic_and_changes_the_epoch(
+    kafka: FakeKafka, source: Source, fault: str, version: int
+) -> None:
+    kafka.versions[1] = version
+    kafka.move(*B, 1)
+    source.check()
+    before = source.get_epoch(A), source.get_epoch(B)
+    if fault == "down":
+        kafka.down.add(0)
+    elif fault == "recreated":
+        kafka.create("a")
+        kafka.append(*A, [EVENT])
+    else:
+        kafka.move(*A, 0 if fault == "election" else -1)
+    results = source.fetch({A: 0, B: 0})
+    assert ([*results.found], [*results.delays], results.problems) == ([B], ["a"], {})
+    source.describe()
+    assert source.get_epoch(A) != before[0]
+    assert source.get_epoch(B) == before[1]
+
+
+def test_a_quota_is_a_delay(kafka: FakeKafka, source: Source) -> None:
+    source.check()
+    kafka.is_throttled = True
+    assert "QUOTA" in source.fetch({A: 0}).delays["a"]
+
+
+@pytest.mark.parametrize("fact", ["ACL", "corrupt", "MirrorMaker"])
+def test_a_problem_names_only_its_topic(kafka: FakeKafka, source: Source, fact: str) -> None:
+    batch = kafka.topics["a"].logs[0].batches[0]
+    old_format = struct.pack(">qiIbbqii", 0, 22, 0, 1, 0, 1_000, -1, -1)
+    batch.content = batch.content[:-1] + b"!" if fact == "corrupt" else old_format
+    kafka.denied = {"a"} if fact == "ACL" else set()
+    source.check()
+    results = source.fetch({A: 0, B: 0})
+    assert [*results.found] == [B]
+    assert fact in results.problems["a"]
+
+
+def test_internal_topics_missing_topics_and_those_without_ids_are_not_found(kafka: FakeKafka, source: Source) -> None:
+    kafka.create("__consumer_offsets")
+    kafka.topics["a"].topic_id = bytes(16)
+    for results in (source.describe(), source.describe(["a", "b", "missing"])):
+        assert ([*results.found], [*results.problems], results.delays) == (["b"], ["a"], {})
+
+
+def test_kafka_2_is_rejected(kafka: FakeKafka, source: Source) -> None:
+    kafka.versions |= {1: 12, 2: 6}
+    with pytest.raises(SourceError, match=r"Kafka 3\.0"):
+        source.check()
+
+
+def test_an_advertised_address_of_another_cluster_is_rejected(kafka: FakeKafka, source: Source) -> None:
+    with FakeKafka() as other:
+        kafka.ports[0] = other.ports[0]
+        source.check()
+        with pytest.raises(SourceError, match=other.cluster_id):
+            source.list_offsets([A], "end")
+
+
+def test_a_source_that_closes_the_first_connection_suggests_the_protocol(kafka: FakeKafka, source: Source) -> None:
+    kafka.down.add(0)
+    with pytest.raises(SourceUnavailableError, match=rf"{kafka.address}.*security\.protocol"):
+        source.check()
+
+
+def test_an_authorizer_is_detected(kafka: FakeKafka, source: Source) -> None:
+    assert not source.has_acls()
+    kafka.has_acls = True
+    assert source.has_acls()
+
+
+def test_settings_come_from_a_fixed_list_with_the_time_limit_of_kafka_3(kafka: FakeKafka, source: Source) -> None:
+    limit = "message.timestamp.{}.max.ms".format
+    kafka.topics["a"].configs = {"retention.ms": "-1", "flush.ms": "1", limit("difference"): "5", limit("after"): "3"}
+    assert fetch_settings(source, ["a"]).found["a"] == {"retention.ms": "-1", limit("before"): "5", limit("after"): "3"}
+
+
+@pytest.mark.parametrize("addresses", ["kafka", "a:1,", "http://a:1", "a:99999", ":9092"])
+def test_malformed_addresses_are_rejected(addresses: str) -> None:
+    with pytest.raises(SettingsError, match="HOST:PORT"):
+        load_servers(addresses, None)
+
+
+def test_sasl_needs_a_user(tmp_path: Path) -> None:
+    (path := tmp_path / "source.properties").write_text("security.protocol=SASL_SSL")
+    with pytest.raises(SettingsError, match=r"sasl\.username"):
+        load_servers("a:1", path)

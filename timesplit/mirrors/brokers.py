@@ -1,0 +1,122 @@
+"""Connections to the brokers of a mirror's source.
+
+Unlike `KafkaCluster`, this never retries, so a broker that is down delays only its own partitions.
+"""
+
+import time
+from collections import Counter
+from collections.abc import Generator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Final
+
+from gateway.wire.errors import WireError
+from gateway.wire.messages.api_versions import ApiVersionsRequest
+from gateway.wire.messages.metadata import MetadataRequest
+
+from ..clients.connection import (
+    API_VERSIONS,
+    FETCH,
+    LIST_OFFSETS,
+    METADATA,
+    ClientApi,
+    NodeConnection,
+    RequestT,
+    ResponseT,
+)
+from ..clients.connector import Connector
+from ..clients.errors import end_sentence
+from ..clients.kafka import Address, parse_address
+from ..clients.listener_selection import Servers
+from ..errors import LoginError, TimesplitError
+
+FETCH_BY_ID: Final = replace(FETCH, version=13)
+BACKOFF_S_MAX: Final = 30.0
+USE_MIRROR_MAKER: Final = "Use MirrorMaker, as the migration guide describes."
+
+
+class SourceError(TimesplitError):
+    """The source cluster cannot be mirrored."""
+
+
+class SourceUnavailableError(TimesplitError):
+    """The source did not serve a request, but may do so later."""
+
+
+class SourceBrokers:
+    """Verifies each new connection, because an advertised address such as localhost may lead to another cluster."""
+
+    def __init__(self, servers: Servers) -> None:
+        self.cluster_id = ""
+        self.fetch_api = FETCH_BY_ID
+        self.addresses: Mapping[int, Address] = {}
+        self.failure_counts = Counter[Address]()
+        self._connector = Connector(servers, "timesplit-mirror", "ssl.truststore.location in --source-config")
+        self._bootstrap = [parse_address(one) for one in servers.addresses]
+        self._connections: dict[Address, NodeConnection] = {}
+        self._backoffs: dict[Address, tuple[float, str]] = {}
+        self._turn = 0
+
+    def close(self) -> None:
+        while self._connections:
+            self._connections.popitem()[1].close()
+
+    def rotate(self) -> None:
+        """Use another broker for `call_any`. One that is cut off from the controller has stale metadata."""
+        self._turn += 1
+
+    def call_any(self, api: ClientApi[RequestT, ResponseT], request: RequestT) -> ResponseT:
+        known, response = [*dict.fromkeys([*self._bootstrap, *self.addresses.values()])], ""
+        for _ in known:
+            address = known[self._turn % len(known)]
+            if not isinstance(response := self.call_each(api, {address: request})[address], str):
+                return response
+            self.rotate()
+        advice = "" if self.cluster_id else " Check the address, and security.protocol in --source-config."
+        raise SourceUnavailableError(response + advice)
+
+    def call_each(
+        self, api: ClientApi[RequestT, ResponseT], requests: Mapping[Address, RequestT]
+    ) -> dict[Address, ResponseT | str]:
+        """Send all requests, and then return each broker's response, or the reason why it has none."""
+        self._backoffs = {address: one for address, one in self._backoffs.items() if one[0] > time.monotonic()}
+        responses: dict[Address, ResponseT] = {}
+        for address in requests.keys() - self._backoffs.keys():
+            with self._record_failure(address):
+                (self._connections.get(address) or self._connect(address)).send(api, requests[address])
+        for address in requests.keys() - self._backoffs.keys():
+            with self._record_failure(address):
+                responses[address] = self._connections[address].receive(api)
+        return {one: responses[one] if one in responses else self._backoffs[one][1] for one in requests}
+
+    @contextmanager
+    def _record_failure(self, address: Address) -> Generator[None]:
+        started_s = time.monotonic()
+        try:
+            yield
+        except (OSError, WireError, LoginError) as error:
+            # Only the first login is fatal, because a broker that is starting may not know its users yet.
+            if isinstance(error, LoginError) and not self.cluster_id:
+                raise
+            if address in self._connections:
+                self._connections.pop(address).close()
+            self.failure_counts[address] += 1
+            # A broker that times out must leave most of the time to the others.
+            now_s, reason = time.monotonic(), f"Cannot use the broker {address[0]}:{address[1]}: {end_sentence(error)}"
+            self._backoffs[address] = now_s + min(3 * (now_s - started_s), BACKOFF_S_MAX), reason
+
+    def _connect(self, address: Address) -> NodeConnection:
+        connection = self._connections[address] = self._connector.open(address)
+        broker = f"The broker {address[0]}:{address[1]}"
+        newest = {one.api_key: one.max_version for one in connection.call(API_VERSIONS, ApiVersionsRequest()).api_keys}
+        if any(newest.get(api.key, -1) < api.version for api in (FETCH, LIST_OFFSETS)):
+            self.close()
+            raise SourceError(f"{broker} does not support the protocol of Kafka 3.0 or later. {USE_MIRROR_MAKER}")
+        if newest[FETCH.key] < FETCH_BY_ID.version:
+            self.fetch_api = FETCH
+        found = connection.call(METADATA, MetadataRequest([], allow_auto_topic_creation=False)).cluster_id
+        self.cluster_id = self.cluster_id or found or ""
+        if found != self.cluster_id:
+            self.close()
+            raise SourceError(f"{broker} is in cluster {found}, not {self.cluster_id}. Check advertised.listeners.")
+        return connection

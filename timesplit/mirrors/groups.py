@@ -1,0 +1,85 @@
+"""Copies the offsets of consumer groups, with their metadata and without their leader epochs.
+
+An offset is lowered only while its group has members at the source. Otherwise the group may have moved here already.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from gateway.wire.error_codes import ErrorCode
+from gateway.wire.messages.list_groups import ListGroupsRequest
+from gateway.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+
+from ..clients.connection import LIST_GROUPS, OFFSET_FETCH
+from ..clients.kafka import CodedKafkaError, Commit, KafkaCluster, TopicPartition
+from .brokers import SourceUnavailableError
+from .source import Source
+
+OFFSET_FETCH_MANY: Final = replace(OFFSET_FETCH, version=8)
+_REASONS: Final = {
+    ErrorCode.UNKNOWN_MEMBER_ID: "It has members here, so its offsets were not copied.",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "This cluster denies access. Add an ACL for Read on the group.",
+}
+
+
+def copy_groups(source: Source, target: KafkaCluster, ends: Mapping[TopicPartition, int]) -> dict[str, str]:
+    """Copy the offsets in these partitions, up to their copied ends, and return why each group still differs.
+
+    If a coordinator is unavailable, this copies the other groups and then raises SourceUnavailableError.
+    """
+    partitions = [one for topic in source.fetch_metadata(["__consumer_offsets"]).topics for one in topic.partitions]
+    failures = ["A partition of __consumer_offsets has no leader." for one in partitions if one.leader_id < 0]
+    brokers, reasons = source.brokers, dict[str, str]()
+    requests = dict.fromkeys(brokers.addresses.values(), ListGroupsRequest())
+    for address, listed in brokers.call_each(LIST_GROUPS, requests).items():
+        if isinstance(listed, str) or listed.error_code:
+            failures.append(listed if isinstance(listed, str) else f"{ErrorCode(listed.error_code).name}.")
+            continue
+        states = {one.group_id: one.group_state for one in listed.groups if one.protocol_type != "share"}
+        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(name, topics=None) for name in states])
+        response = brokers.call_each(OFFSET_FETCH_MANY, {address: request})[address] if states else None
+        if isinstance(response, str):
+            failures.append(response)
+            continue
+        for group in response.groups if response else ():
+            name, code = group.group_id, ErrorCode(group.error_code)
+            commits = [
+                Commit(topic.name, one.partition_index, one.committed_offset, one.metadata or "")
+                for topic in group.topics
+                for one in topic.partitions
+                if one.committed_offset >= 0 and (topic.name, one.partition_index) in ends
+            ]
+            if code is ErrorCode.GROUP_AUTHORIZATION_FAILED:
+                reasons[name] = "The source denies access. Add an ACL there for Describe on the group."
+            elif code and code is not ErrorCode.GROUP_ID_NOT_FOUND:
+                failures.append(f"{code.name} for group {name!r}.")
+            elif commits:
+                reasons[name] = _copy_group(target, name, commits, ends, states[name])
+    if failures:
+        raise SourceUnavailableError(f"Cannot read all consumer groups of the source: {failures[0]}")
+    return {name: reason for name, reason in reasons.items() if reason}
+
+
+def _copy_group(
+    target: KafkaCluster, group: str, commits: list[Commit], ends: Mapping[TopicPartition, int], state: str
+) -> str:
+    changes, reason = list[Commit](), ""
+    try:
+        current = {one[:2]: one for one in target.fetch_commits(group)}
+        for one in commits:
+            here, capped = current.get(one[:2]), one._replace(offset=min(one.offset, ends[one[:2]]))
+            # The cap alone lowers nothing, because another mirror may have copied more.
+            if (
+                here is None
+                or here.offset <= capped.offset
+                or (here.offset > one.offset and state not in {"Empty", "Dead"})
+            ):
+                changes += [capped] if capped != here else []
+                here = capped
+            if here.offset != one.offset:
+                reason = f"Its offset in {one.topic}-{one.partition} is {here.offset} here, and {one.offset} in Kafka."
+        code = target.commit(group, changes) if changes else ErrorCode.NONE
+    except CodedKafkaError as error:
+        code = error.code
+    return _REASONS.get(code, f"This cluster rejects its offsets: {code.description}.") if code else reason
