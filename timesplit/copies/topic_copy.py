@@ -31,7 +31,8 @@ from .chunks import Chunk, ChunkReader
 from .errors import CopyError
 from .journal import CopyJournal, CopyState
 from .settings import CopyOptions, apply_options, inherit_configs, make_overrides, merge_configs
-from .times import TimeFloor, TimePredictor
+from .time_floor import TimeFloor
+from .times import TimePredictor
 from .writer_schemas import BuiltInRegistryClient
 
 CLIENT_ID: Final = "timesplit-copy"

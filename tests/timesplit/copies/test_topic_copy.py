@@ -26,7 +26,8 @@ from timesplit.clients.producer import PartitionProducer
 from timesplit.copies.chunks import Chunk
 from timesplit.copies.errors import CopyError
 from timesplit.copies.settings import CopyOptions
-from timesplit.copies.times import TimeFloor, TimePredictor
+from timesplit.copies.time_floor import TimeFloor
+from timesplit.copies.times import TimePredictor
 from timesplit.copies.topic_copy import copy_topic
 
 __all__ = ["alone"]
