@@ -34,6 +34,7 @@ SECTIONS: Mapping[str, Mapping[str, str]] = {
         "insert": "Insert one record into a topic.",
         "produce": "Write lines from standard input to a topic.",
         "load": "Load CSV, JSON, Parquet, Excel and other files into a topic.",
+        "mirror": "Copy topics from Kafka with their offsets, and move over.",
     },
     "Query and process data": {
         "query": "Run a SQL query.",

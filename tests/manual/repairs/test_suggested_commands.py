@@ -78,6 +78,8 @@ ELSEWHERE = {
     "topics alter --config idle.advance.ms": "cep/runtime/test_late_events.py",
     "cluster drain": "manual/repairs/test_cluster.py",
     "cluster unregister": "manual/repairs/test_cluster.py",
+    "mirror promote --force": "timesplit/mirrors/test_mirror.py",
+    "mirror run --accept-loss": "timesplit/mirrors/test_mirror.py",
     "recover --accept-data-loss": "manual/repairs/test_single_node.py",
     "recover --from-bucket --remote-url --cluster-id": "timesplit/offline/test_recover_bucket.py",
     "remote adopt --delete-unknown": "manual/repairs/test_single_node.py",

@@ -1,0 +1,114 @@
+"""`timesplit mirror`: copy the topics of a Kafka cluster with their offsets, and promote the copies."""
+
+import re
+import signal
+import sys
+from pathlib import Path
+from typing import ClassVar, Final
+
+import click
+
+from ..clients.node_address import NodeTarget
+from ..clients.node_client import NodeClient
+from ..errors import TimesplitError
+from ..mirrors.mirror import Mirror
+from ..mirrors.promotion import describe_transaction, promote_by_force, promote_verified
+from ..mirrors.source import load_servers
+from ..mirrors.target import MirrorTarget
+from .aliases import AliasedGroup
+from .connection_options import node_options, options
+from .mirror_report import MirrorReport
+
+NO_MATCH: Final = "No topic matches --topics. It must match the whole name of a topic that the login may read."
+
+
+class _MirrorClient(NodeClient):
+    """Does not wait for an hour for a node that has lost power."""
+
+    timeout_s: ClassVar[float] = 60.0
+
+
+def _compile_pattern(_: click.Context, __: click.Parameter, text: str) -> re.Pattern[str]:
+    try:
+        return re.compile(text)
+    except re.error as error:
+        raise click.BadParameter(f"{text!r} is not a regular expression: {error}. Use '.*' for all topics.") from error
+
+
+_source_options = options(
+    click.argument("kafka"),
+    click.option(
+        "--topics",
+        "pattern",
+        metavar="REGEX",
+        required=True,
+        callback=_compile_pattern,
+        help="Regular expression for whole topic names, such as 'orders|clicks-.*'.",
+    ),
+    click.option(
+        "--source-config",
+        type=click.Path(path_type=Path, dir_okay=False),
+        help="Kafka client properties file for the source. Logins are PLAIN, SCRAM and PEM certificates.",
+    ),
+)
+
+
+@click.group(name="mirror", cls=AliasedGroup)
+def command() -> None:
+    """Copy topics from Kafka with their offsets, and move over."""
+
+
+@command.command()
+@_source_options
+@click.option("--once", is_flag=True, help="Stop at the current ends. Exit with 1 if a topic has a problem.")
+@click.option("--accept-loss", is_flag=True, help="Skip records and tombstones that Kafka deleted before their copy.")
+@node_options
+def run(  # noqa: PLR0913 - one parameter per option
+    kafka: str,
+    *,
+    pattern: re.Pattern[str],
+    source_config: Path | None,
+    once: bool,
+    accept_loss: bool,
+    address: NodeTarget,
+    is_json: bool,
+) -> int:
+    """Copy records, settings and group offsets from the brokers at KAFKA (HOST:PORT) into read-only topics."""
+    if not once:
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    servers, report = load_servers(kafka, source_config), MirrorReport(is_json=is_json, is_following=not once)
+    with Mirror(servers, _MirrorClient(address), pattern, report, accepts_loss=accept_loss) as mirror:
+        if not once:
+            mirror.follow()
+        mirror.catch_up(is_last=True)
+        if not (topics := mirror.topics.values()):
+            raise TimesplitError(NO_MATCH)
+        for topic in (one for one in topics if one.open_transactions and one.caught_up_ms is None):
+            report.warn(f"Topic {topic.name}: {describe_transaction(topic)}")
+        return report.show_result(topics, mirror.copy_groups())
+
+
+@command.command()
+@_source_options
+@click.option("--force", is_flag=True, help="Do not contact the source. Records that were not copied stay missing.")
+@node_options
+def promote(
+    kafka: str, *, pattern: re.Pattern[str], source_config: Path | None, force: bool, address: NodeTarget, is_json: bool
+) -> int:
+    """Copy the rest, verify that the source's producers have stopped, and make the mirrored topics writable."""
+    client, report = _MirrorClient(address), MirrorReport(is_json=is_json)
+    if force:
+        topics, groups = promote_by_force(MirrorTarget(client), pattern), {}
+    else:
+        with Mirror(load_servers(kafka, source_config), client, pattern, report) as mirror:
+            groups, topics = promote_verified(mirror, MirrorTarget(client)), mirror.topics.values()
+    if not topics:
+        raise TimesplitError("No mirror matches --topics. It must match the whole name." if force else NO_MATCH)
+    exit_code = report.show_result(topics, groups)
+    if force:
+        report.warn("Nothing was verified. The newest records and group offsets of the source may be missing.")
+    if promoted := [one.name for one in topics if one.is_promoted and not one.problem]:
+        click.echo("Restart the producers and consumers of the promoted topics with this cluster's address.", err=True)
+    if "_schemas" in promoted:
+        click.echo("To serve the copied schemas from the built-in registry, run `timesplit schemas adopt`.", err=True)
+    return exit_code

@@ -1,0 +1,50 @@
+"""The event times in a stream's backlog, which a first pass reads so that the watermark can follow the copy.
+
+Events stay in a node's memory until they are final, so a large backlog is copied roughly in time order.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from store.errors import BatchError
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+from store.records.batches import split_batches, time_bounds
+
+from ..clients.kafka import TopicPartition
+from ..copies.time_floor import TimeFloor
+from .source import Fetched
+
+# Partitions are copied together if their times are within this many offsets of the earliest one.
+TURN_OFFSETS: Final = 20_000
+
+Offsets = Mapping[TopicPartition, int]
+
+
+class Backlog:
+    """`unscanned` has the next offset of each partition that the first pass has not finished."""
+
+    def __init__(self, positions: Offsets, ends: Offsets) -> None:
+        self.unscanned = {key: positions[key] for key, end in ends.items() if positions[key] < end}
+        self._ends = ends
+        self._floors = {key: TimeFloor(range(offset, ends[key])) for key, offset in self.unscanned.items()}
+
+    def add(self, key: TopicPartition, fetched: Fetched) -> None:
+        content = fetched.content
+        bounds = (time_bounds(content[at : at + one.length_bytes], one) for at, one in split_batches(content))
+        try:
+            least_ms = min((one.least_ms for one in bounds), default=TIMESTAMP_MS_MAX)
+        except BatchError:
+            least_ms = TIMESTAMP_MS_MIN  # The node rejects the batch, which stops the topic.
+        self._floors[key].add(fetched.offsets.stop, least_ms)
+        self.unscanned[key] = fetched.offsets.stop
+        if fetched.offsets.stop >= self._ends[key]:
+            del self.unscanned[key]
+
+    def find_floor_ms(self, positions: Offsets, skipped_count: int = 0) -> int:
+        """Return a lower bound on the times that remain after `skipped_count` more offsets of each partition."""
+        floors_ms = (floor.at(positions[key] + skipped_count) for key, floor in self._floors.items())
+        return min(floors_ms, default=TIMESTAMP_MS_MAX)
+
+    def choose_partitions(self, positions: Offsets) -> list[TopicPartition]:
+        horizon_ms = self.find_floor_ms(positions, TURN_OFFSETS)
+        return [key for key, floor in self._floors.items() if floor.at(positions[key]) <= horizon_ms]

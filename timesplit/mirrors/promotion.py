@@ -1,0 +1,73 @@
+"""Turns mirrors into ordinary topics, after verifying that they are complete and that nobody writes to the source."""
+
+import re
+import time
+from typing import Final
+
+from sharding.api.mirrors import MirrorLoad
+
+from ..clients.node_client import ClientError, RetriableError
+from ..clients.retry import call_with_retry
+from .mirror import Mirror
+from .progress import TopicProgress
+from .target import MirrorTarget
+
+QUIET_S: Final = 5.0
+
+
+def promote_verified(mirror: Mirror, target: MirrorTarget) -> dict[str, str]:
+    """Promote the topics whose ends stay unchanged for `QUIET_S`. Return the reason for each group that differs."""
+    mirror.catch_up()
+    before = {name: dict(one.ends) for name, one in mirror.topics.items() if one.is_active}
+    if not before:
+        return {}
+    time.sleep(QUIET_S)
+    # The groups may take long, and the check of the ends must come last.
+    groups = mirror.copy_groups()
+    mirror.catch_up()
+    for topic in (one for one in mirror.topics.values() if one.is_active):
+        earlier = before.get(topic.name, {})
+        moved = [key for key, end in topic.ends.items() if not earlier.get(key) == end == topic.positions.get(key)]
+        if topic.open_transactions:
+            topic.problem = (
+                f"{describe_transaction(topic)} Let its producer finish it, or wait for its transaction.timeout.ms."
+                " Then run the command again."
+            )
+        elif moved:
+            topic.problem = (
+                f"A producer still writes to the source: the end of partition {moved[0][1]} has moved within"
+                f" {QUIET_S:g} s. Stop the topic's producers, and run the command again."
+            )
+        else:
+            _promote(target, topic)
+    return groups
+
+
+def promote_by_force(target: MirrorTarget, pattern: re.Pattern[str]) -> list[TopicProgress]:
+    """Promote the matching mirrors with the records that they have."""
+    topics: list[TopicProgress] = []
+    for name, found in sorted(target.list_topics().items()):
+        if found.mirror is None or not pattern.fullmatch(name):
+            continue
+        topics.append(topic := TopicProgress(name, is_promoted=found.mirror.source.promoted_ms is not None))
+        if not topic.is_promoted:
+            results = target.load([MirrorLoad(found.topic_id, index, 0, 0) for index in range(found.partitions)])
+            topic.positions = {(name, index): one.end_offset for index, one in enumerate(results)}
+            topic.problem = next((one.error for one in results if one.error), "")
+            if not topic.problem:
+                _promote(target, topic)
+    return topics
+
+
+def describe_transaction(topic: TopicProgress) -> str:
+    (_, index), offset = min(topic.open_transactions.items())
+    return f"A transaction is open at the source, so partition {index} is copied only up to offset {offset}."
+
+
+def _promote(target: MirrorTarget, topic: TopicProgress) -> None:
+    ends = [end for _, end in sorted(topic.positions.items())]
+    try:
+        call_with_retry("the promotion", lambda: target.promote(topic.name, ends), (RetriableError,))
+        topic.is_promoted = True
+    except ClientError as error:
+        topic.problem = str(error)
