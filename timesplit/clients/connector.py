@@ -42,6 +42,8 @@ class Connector:
             return connection
         try:
             offered = connection.call(SASL_HANDSHAKE, SaslHandshakeRequest(self._mechanism))
+            if ErrorCode(offered.error_code) is ErrorCode.ILLEGAL_SASL_STATE:
+                raise LoginError(f"{address[0]}:{address[1]} does not use SASL. Check the port and security.protocol.")  # noqa: TRY301 - the handler only closes
             if ErrorCode(offered.error_code) is ErrorCode.UNSUPPORTED_SASL_MECHANISM:
                 # The node closes the connection after it rejects the mechanism.
                 connection.close()

@@ -48,6 +48,7 @@ class SourceBrokers:
 
     def __init__(self, servers: Servers) -> None:
         self.cluster_id = ""
+        self.turn = 0
         self.fetch_api = FETCH_BY_ID
         self.addresses: Mapping[int, Address] = {}
         self.failure_counts = Counter[Address]()
@@ -55,23 +56,16 @@ class SourceBrokers:
         self._bootstrap = [parse_address(one) for one in servers.addresses]
         self._connections: dict[Address, NodeConnection] = {}
         self._backoffs: dict[Address, tuple[float, str]] = {}
-        self._turn = 0
 
     def close(self) -> None:
         while self._connections:
             self._connections.popitem()[1].close()
 
-    def rotate(self) -> None:
-        """Use another broker for `call_any`. One that is cut off from the controller has stale metadata."""
-        self._turn += 1
-
     def call_any(self, api: ClientApi[RequestT, ResponseT], request: RequestT) -> ResponseT:
-        known, response = [*dict.fromkeys([*self._bootstrap, *self.addresses.values()])], ""
-        for _ in known:
-            address = known[self._turn % len(known)]
+        live, response = sorted(self.addresses.values()), ""
+        for address in dict.fromkeys([*live[self.turn % (len(live) or 1) :], *live, *self._bootstrap]):
             if not isinstance(response := self.call_each(api, {address: request})[address], str):
                 return response
-            self.rotate()
         advice = "" if self.cluster_id else " Check the address, and security.protocol in --source-config."
         raise SourceUnavailableError(response + advice)
 

@@ -19,7 +19,6 @@ from gateway.wire.messages.describe_configs import DescribeConfigsRequest, Descr
 from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from gateway.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from store.errors import BatchError, UnsupportedMagicError
-from store.model.events import TIMESTAMP_MS_MIN
 
 from ..backups.packs import trim_batch
 from ..clients import kafka
@@ -32,14 +31,17 @@ from ..errors import SettingsError
 from .brokers import USE_MIRROR_MAKER, SourceBrokers, SourceError
 
 METADATA_WITH_IDS: Final = replace(METADATA, version=10)
+BATCHES_MAX: Final = 1 << 13
 PARTITION_BYTES_MIN: Final = 1 << 20
 # With min_bytes=0, a broker waits only for its tiered storage.
 FETCH_WAIT_MS: Final = 5_000
 ANY: Final = 1
-_TEMPORARY_CODES: Final = {ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.UNKNOWN_SERVER_ERROR}
+_OLD_FORMAT: Final = f"records in the format of Kafka before 0.11. {USE_MIRROR_MAKER}"
+_CORRUPT: Final = "a corrupt batch at the source. Make another replica its leader."
 
 K = TypeVar("K")
 V = TypeVar("V")
+_ByLeader = dict[Address, list[TopicPartition]]
 
 
 class SourceTopic(NamedTuple):
@@ -53,9 +55,6 @@ class Fetched(NamedTuple):
 
     offsets: range
     content: memoryview
-    batch_count: int
-    max_timestamp_ms: int
-    log_start: int
     stable_end: int
 
 
@@ -66,6 +65,15 @@ class Results(Generic[K, V]):
         self.found: dict[K, V] = {}
         self.problems: dict[str, str] = {}
         self.delays: dict[str, str] = {}
+
+    def accept(self, name: str, code: int) -> bool:
+        """Return whether a topic's error code means success, and record it otherwise."""
+        if code and ErrorCode(code) is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            self.problems[name] = "The source denies access. Add ACLs there for Read and DescribeConfigs on the topic."
+        elif code:
+            error = ErrorCode(code)
+            self.delays[name] = f"The source responds with {error.name} ({error.description})."
+        return not code
 
 
 @dataclass(slots=True)
@@ -119,12 +127,14 @@ class Source:
 
     def describe(self, names: Collection[str] | None = None) -> Results[str, SourceTopic]:
         """Look up those of the topics that exist, by default all but the internal ones, and remember their leaders."""
+        # The brokers take turns, because one that is cut off from the controller does not learn of new leaders.
+        self.brokers.turn += names is None
         results, response, before = Results[str, SourceTopic](), self.fetch_metadata(names), self._routes
         requested = set(names or ())
         self._routes = {} if names is None else {key: one for key, one in before.items() if key[0] not in requested}
         for topic in response.topics:
             name, is_unknown = topic.name or "", ErrorCode(topic.error_code) is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            if topic.is_internal or is_unknown or not self._accept(results, name, topic.error_code):
+            if topic.is_internal or is_unknown or not results.accept(name, topic.error_code):
                 continue
             if not any(topic.topic_id):
                 results.problems[name] = "It has no topic id. Raise the source's inter.broker.protocol.version to 3.0."
@@ -132,8 +142,10 @@ class Source:
             topic_id = urlsafe_b64encode(topic.topic_id).decode().rstrip("=")
             results.found[name] = SourceTopic(name, topic_id, len(topic.partitions))
             for one in topic.partitions:
-                if leader := self.brokers.addresses.get(one.leader_id):
-                    old = before.get(key := (name, one.partition_index))
+                old = before.get(key := (name, one.partition_index))
+                if old and old.topic_id == topic.topic_id and old.leader_epoch > one.leader_epoch:
+                    self._routes[key] = old
+                elif leader := self.brokers.addresses.get(one.leader_id):
                     self._routes[key] = _Route(topic.topic_id, leader, one.leader_epoch, old.last_fetch if old else 0)
         return results
 
@@ -153,7 +165,7 @@ class Source:
                     "The source is a Timesplit cluster, whose ticks and erasures a mirror would not copy. Restore a"
                     " backup of it instead."
                 )
-            if self._accept(results, topic.resource_name, topic.error_code):
+            if results.accept(topic.resource_name, topic.error_code):
                 results.found[topic.resource_name] = values
         return results
 
@@ -167,17 +179,15 @@ class Source:
         requests = {one: kafka.make_list_offsets(epochs[one], timestamp, int(which == "stable")) for one in led}
         for leader, response in self.brokers.call_each(LIST_OFFSETS, requests).items():
             if isinstance(response, str):
-                self._delay(results, led[leader], response)
+                results.delays |= {name: response for name, _ in led[leader]}
                 continue
             for name, one in ((topic.name, one) for topic in response.topics for one in topic.partitions):
-                if self._accept(results, name, one.error_code or (one.offset < 0 and ErrorCode.OFFSET_NOT_AVAILABLE)):
+                if results.accept(name, one.error_code or (one.offset < 0 and ErrorCode.OFFSET_NOT_AVAILABLE)):
                     results.found[name, one.partition_index] = one.offset
         return results
 
-    def fetch(
-        self, positions: Mapping[TopicPartition, int], max_bytes: int = 8 << 20, batches_max: int = 1 << 13
-    ) -> Results[TopicPartition, Fetched]:
-        """Fetch about `max_bytes` in all and at most `batches_max` batches per partition, without waiting for more."""
+    def fetch(self, positions: Mapping[TopicPartition, int], max_bytes: int) -> Results[TopicPartition, Fetched]:
+        """Fetch about `max_bytes` in all, without waiting for new records."""
         results, api = Results[TopicPartition, Fetched](), self.brokers.fetch_api
         led = self._group_by_leader(positions, results)
         self._fetch_count += 1
@@ -187,12 +197,12 @@ class Source:
         requests = {leader: self._make_fetch(keys, positions, max_bytes // len(led)) for leader, keys in led.items()}
         for leader, response in self.brokers.call_each(api, requests).items():
             if isinstance(response, str):
-                self._delay(results, led[leader], response)
+                results.delays |= {name: response for name, _ in led[leader]}
                 continue
             parts = {
-                (one.topic or one.topic_id, part.partition_index): part
-                for one in response.responses
-                for part in one.partitions
+                (topic.topic or topic.topic_id, one.partition_index): one
+                for topic in response.responses
+                for one in topic.partitions
             }
             is_first = True
             for key in led[leader]:
@@ -200,21 +210,20 @@ class Source:
                 part = part or PartitionData(error_code=response.error_code or ErrorCode.THROTTLING_QUOTA_EXCEEDED)
                 if part.records or part.error_code:
                     is_first, self._routes[key].last_fetch = False, self._fetch_count
-                if self._accept(results, key[0], part.error_code):
-                    is_gap = is_first and self._is_compacted_away(key[0], positions[key], part)
-                    _add_fetched(
-                        results,
-                        key,
-                        range(positions[key], part.last_stable_offset if is_gap else positions[key]),
-                        part,
-                        batches_max,
-                    )
+                if is_first and positions[key] < part.last_stable_offset:
+                    self._skip(results, key, positions[key], part)
+                elif results.accept(key[0], part.error_code):
+                    try:
+                        results.found[key] = _select_committed(part, positions[key])
+                    except BatchError as error:
+                        fault = _OLD_FORMAT if isinstance(error, UnsupportedMagicError) else _CORRUPT
+                        results.problems[key[0]] = f"Partition {key[1]} has, from offset {positions[key]} on, {fault}"
         if api is FETCH and results.found:
             # Kafka 3.0 fetches by name, so the ids are compared afterwards.
             ids = {one.topic_id for one in self.fetch_metadata({name for name, _ in results.found}).topics}
             for key in [key for key in results.found if self._routes[key].topic_id not in ids]:
                 del results.found[key]
-                self._accept(results, key[0], ErrorCode.UNKNOWN_TOPIC_ID)
+                results.accept(key[0], ErrorCode.UNKNOWN_TOPIC_ID)
         return results
 
     def _make_fetch(self, keys: list[TopicPartition], offsets: Mapping[TopicPartition, int], size: int) -> FetchRequest:
@@ -224,62 +233,31 @@ class Source:
             topics.append(FetchTopic(name, topic_id, parts))
         return FetchRequest(max_wait_ms=FETCH_WAIT_MS, max_bytes=max(size, 1), isolation_level=1, topics=topics)
 
-    def _is_compacted_away(self, name: str, offset: int, part: PartitionData) -> bool:
-        """Return whether an empty response that had room for a batch proves that the log ends with a gap.
+    def _skip(self, into: Results[TopicPartition, Fetched], key: TopicPartition, at: int, part: PartitionData) -> None:
+        """Handle a response that had room for a batch, but is empty below the partition's end.
 
         The cleaner of Kafka 3 can remove a log's last batch. A slow read from tiered storage is empty too, but
         compacted topics are never tiered.
         """
-        if offset >= part.last_stable_offset or part.preferred_read_replica >= 0:
-            return False
-        return "compact" in self.fetch_configs([name], ["cleanup.policy"]).found.get(name, {}).get("cleanup.policy", "")
+        policy = self.fetch_configs([key[0]], ["cleanup.policy"]).found.get(key[0], {}).get("cleanup.policy", "")
+        if "compact" in policy and part.preferred_read_replica < 0:
+            into.found[key] = Fetched(range(at, part.last_stable_offset), memoryview(b""), part.last_stable_offset)
+        else:
+            into.delays[key[0]] = f"The source returns no records at offset {at} of partition {key[1]}."
 
-    def _group_by_leader(
-        self, keys: Iterable[TopicPartition], results: Results[K, V]
-    ) -> dict[Address, list[TopicPartition]]:
-        led: dict[Address, list[TopicPartition]] = {}
+    def _group_by_leader(self, keys: Iterable[TopicPartition], results: Results[K, V]) -> _ByLeader:
+        led: _ByLeader = {}
         for key in keys:
             if route := self._routes.get(key):
                 led.setdefault(route.leader, []).append(key)
             else:
-                self._delay(results, [key], f"Partition {key[1]} has no leader at the source.")
+                results.delays[key[0]] = f"Partition {key[1]} has no leader at the source."
         return led
 
-    def _delay(self, results: Results[K, V], keys: Iterable[TopicPartition], reason: str) -> None:
-        if not results.delays:
-            self.brokers.rotate()
-        results.delays.update((name, reason) for name, _ in keys)
 
-    def _accept(self, results: Results[K, V], name: str, code: int) -> bool:
-        """Return whether a code means success, and record it otherwise."""
-        if not code:
-            return True
-        error = ErrorCode(code)
-        reason = f"The source responds with {error.name} ({error.description})."
-        if error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            results.problems[name] = "The source denies access. Add ACLs there for Read and DescribeConfigs on it."
-        elif error.is_retriable or error in _TEMPORARY_CODES:
-            self._delay(results, [(name, 0)], reason)
-        else:
-            results.problems[name] = f"{reason} See the broker's log."
-        return False
-
-
-def _add_fetched(
-    results: Results[TopicPartition, Fetched], key: TopicPartition, gap: range, part: PartitionData, batches_max: int
-) -> None:
-    try:
-        batches, hidden = kafka.split_fetched(part, batches_max)
-        offsets = range(gap.start, batches[-1].header.last_offset + 1) if batches else gap
-        kept = [one for one in batches if one.header.record_count and one.header.base_offset not in hidden]
-        kept[:1] = trim_batch(kept[0], offsets.start, offsets.stop) if kept else ()
-    except BatchError as error:
-        fault = (
-            "has the record format of Kafka before 0.11" if isinstance(error, UnsupportedMagicError) else "is corrupt"
-        )
-        remedy = USE_MIRROR_MAKER if isinstance(error, UnsupportedMagicError) else "Make another replica the leader."
-        results.problems[key[0]] = f"Partition {key[1]} of the source {fault} at or after offset {gap.start}. {remedy}"
-        return
-    content = memoryview(b"".join([one.content for one in kept]))
-    max_ms = max([one.header.max_timestamp_ms for one in kept], default=TIMESTAMP_MS_MIN)
-    results.found[key] = Fetched(offsets, content, len(kept), max_ms, part.log_start_offset, part.last_stable_offset)
+def _select_committed(part: PartitionData, offset: int) -> Fetched:
+    batches, hidden = kafka.split_fetched(part, BATCHES_MAX)
+    end = batches[-1].header.last_offset + 1 if batches else offset
+    kept = [one for one in batches if one.header.record_count and one.header.base_offset not in hidden]
+    kept[:1] = trim_batch(kept[0], offset, end) if kept else ()
+    return Fetched(range(offset, end), memoryview(b"".join([one.content for one in kept])), part.last_stable_offset)

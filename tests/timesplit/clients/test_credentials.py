@@ -10,6 +10,7 @@ from gateway.authentication.sasl_exchange import Accounts
 from gateway.authentication.scram import ScramExchange
 from gateway.kafka.security_protocols import SecurityProtocol
 from sharding.access.interfaces import Mechanism
+from tests.support.certificates import Authority
 from tests.support.logins import MemoryUsers
 from timesplit.clients.command_config import parse_properties, read_credentials
 from timesplit.clients.credentials import NO_CREDENTIALS, Credentials
@@ -137,6 +138,15 @@ async def test_client_and_node_prove_to_each_other_that_they_know_the_password(m
 def test_an_invalid_scram_challenge_gets_no_proof(server_message: bytes) -> None:
     with pytest.raises(LoginError):
         ScramLogin("ann", "secret", Mechanism.SCRAM_SHA_256, "mine").make_final_message(server_message)
+
+
+def test_a_key_may_have_its_own_file_and_authorities_a_folder(tmp_path: Path) -> None:
+    both = Authority(tmp_path).issue("client")
+    text, certificate = both.read_text(), tmp_path / "client.crt"
+    certificate.write_text(text[text.index("-----BEGIN CERTIFICATE") :])
+    Credentials(ca_file=str(tmp_path), certificate=str(certificate), key_file=str(both)).make_tls_context()
+    with pytest.raises(SettingsError, match=r"client\.crt"):
+        Credentials(certificate=str(certificate)).make_tls_context()
 
 
 def test_a_jaas_login_may_use_single_quotes(tmp_path: Path) -> None:

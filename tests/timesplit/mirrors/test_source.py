@@ -48,7 +48,10 @@ def write_history(kafka: FakeKafka, partition: int, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_fetches_of_any_size_return_exactly_the_committed_records(kafka: FakeKafka, source: Source, seed: int) -> None:
+def test_fetches_of_any_size_return_exactly_the_committed_records(
+    kafka: FakeKafka, source: Source, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("timesplit.mirrors.source.BATCHES_MAX", 1 + 3 * seed)
     rng, keys = random.Random(seed), [("t", index) for index in range(5)]
     kafka.versions[1] = 12 + seed % 2
     kafka.create("t", len(keys), {"cleanup.policy": "compact"})
@@ -59,7 +62,7 @@ def test_fetches_of_any_size_return_exactly_the_committed_records(kafka: FakeKaf
     found = {key: list[object]() for key in keys}
     for _ in range(300):
         behind = {key: at for key, at in positions.items() if at < ends[key]}
-        for key, one in source.fetch(behind, rng.randrange(3_000), rng.randint(1, 9)).found.items():
+        for key, one in source.fetch(behind, rng.randrange(3_000)).found.items():
             assert one.offsets.start == positions[key]
             positions[key] = one.offsets.stop
             for at, header in split_batches(one.content):
@@ -94,7 +97,8 @@ def test_an_empty_response_is_a_gap_only_in_a_compacted_topic(
     kafka.topics["a"].configs["cleanup.policy"] = policy
     kafka.compact(*A, [0])
     source.check()
-    assert source.fetch({A: 0}).found[A].offsets.stop == end
+    results = source.fetch({A: 0}, 9_999)
+    assert results.found[A].offsets.stop == end if end else "offset 0" in results.delays["a"]
 
 
 @pytest.mark.parametrize("version", [12, 13])
@@ -113,17 +117,26 @@ def test_a_fault_delays_only_its_topic_and_changes_the_epoch(
         kafka.append(*A, [EVENT])
     else:
         kafka.move(*A, 0 if fault == "election" else -1)
-    results = source.fetch({A: 0, B: 0})
+    results = source.fetch({A: 0, B: 0}, 9_999)
     assert ([*results.found], [*results.delays], results.problems) == ([B], ["a"], {})
     source.describe()
     assert source.get_epoch(A) != before[0]
     assert source.get_epoch(B) == before[1]
 
 
+def test_stale_metadata_does_not_bring_back_an_old_leader(kafka: FakeKafka, source: Source) -> None:
+    kafka.move(*A, 1)
+    source.describe()
+    log = kafka.topics["a"].logs[0]
+    log.leader = log.epoch = 0
+    source.describe()
+    assert not source.list_offsets([A], "end").found
+
+
 def test_a_quota_is_a_delay(kafka: FakeKafka, source: Source) -> None:
     source.check()
     kafka.is_throttled = True
-    assert "QUOTA" in source.fetch({A: 0}).delays["a"]
+    assert "QUOTA" in source.fetch({A: 0}, 9_999).delays["a"]
 
 
 @pytest.mark.parametrize("fact", ["ACL", "corrupt", "MirrorMaker"])
@@ -133,7 +146,7 @@ def test_a_problem_names_only_its_topic(kafka: FakeKafka, source: Source, fact: 
     batch.content = batch.content[:-1] + b"!" if fact == "corrupt" else old_format
     kafka.denied = {"a"} if fact == "ACL" else set()
     source.check()
-    results = source.fetch({A: 0, B: 0})
+    results = source.fetch({A: 0, B: 0}, 9_999)
     assert [*results.found] == [B]
     assert fact in results.problems["a"]
 
@@ -154,7 +167,7 @@ def test_kafka_2_is_rejected(kafka: FakeKafka, source: Source) -> None:
 def test_an_advertised_address_of_another_cluster_is_rejected(kafka: FakeKafka, source: Source) -> None:
     with FakeKafka() as other:
         kafka.ports[0] = other.ports[0]
-        source.check()
+        source.describe()
         with pytest.raises(SourceError, match=other.cluster_id):
             source.list_offsets([A], "end")
 
