@@ -54,14 +54,14 @@ def resume_drops_reused_offsets() -> BugPatch:
 
 
 def backlog_ignores_erasures() -> BugPatch:
-    return patch("sharding.sync.batch_preparer._find_erased", lambda *_: [])
+    return patch("sharding.sync.batch_preparer.find_erased", lambda *_: [])
 
 
 def erasure_covers_later_deliveries() -> BugPatch:
     def find_by_key(ledger, table, *_):
         return [row for row, key in enumerate(table.keys) if ledger.find_time_ms(key) is not None]
 
-    return patch("sharding.sync.batch_preparer._find_erased", find_by_key)
+    return patch("sharding.sync.batch_preparer.find_erased", find_by_key)
 
 
 def watermark_follows_a_jump() -> BugPatch:

@@ -163,7 +163,7 @@ def backup_derives_positions_from_headers() -> Iterator[None]:
     with (
         patch("sharding.sync.batch_preparer.build_batch", note_batch),
         patch.object(ErasureService, "erase", note_erasure),
-        patch("sharding.sync.batch_preparer._find_erased", return_value=[]),  # The ledger would hide this bug.
+        patch("sharding.sync.batch_preparer.find_erased", return_value=[]),  # The ledger would hide this bug.
         patch("sharding.backups.service.save_sources", save_derived),
     ):
         yield

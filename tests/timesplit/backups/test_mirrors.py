@@ -1,6 +1,7 @@
 """Mirrors over HTTP, with seals, erasures, backups and ACLs."""
 
 from asyncio import to_thread
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,6 +10,8 @@ from store.model.events import Record
 from store.records.batches import encode_batch
 from tests.sharding.mirrors.test_service import LATENESS_MS, STREAM, make_load
 from tests.support.backup_nodes import backup_nodes
+from tests.support.polling import until_true
+from tests.support.view_node import START_MS, serve_views
 from timesplit.clients.node_client import ClientError
 from timesplit.mirrors.target import MirrorTarget
 
@@ -50,3 +53,18 @@ async def test_a_denied_topic_does_not_stop_the_other_loads(tmp_path):
         assert ("Write" in denied.error, denied.is_retriable, loaded.end_offset) == (True, False, 1)
         with pytest.raises(ClientError, match="INVALID_REQUEST"):
             await to_thread(target.load, [make_load(topics[1].topic_id, -1, 0, 1)])
+
+
+async def test_a_materialized_view_that_is_created_during_a_backlog_misses_no_event(tmp_path):
+    time = SimpleNamespace(until=lambda is_done: until_true(is_done, what="the request"))
+    async with backup_nodes(tmp_path) as nodes, serve_views(nodes.node(1), tmp_path, time) as one:
+        target = MirrorTarget(nodes.client())
+        topic_id = (await to_thread(target.follow, "t", "kafka", "id", [0, 0], {"idle.ms": "1"})).topic_id
+        rows = [Record(at, START_MS + 1_000 * at, b"k", b'{"n": %d}' % at) for at in range(9)]
+        await to_thread(target.load, [make_load(topic_id, 0, 0, 9, rows)])
+        await one.define("SELECT _ts, _key, n FROM t")
+        mark = MirrorMark(topic_id, nodes.now_ms(), is_last=True)
+        await to_thread(target.load, [make_load(topic_id, 1, 0, 9, rows), mark])
+        await time.until(lambda: one.node.streams.get("t").watermark().watermark_ms == START_MS + 8_000)
+        await one.catch_up("v")
+        assert sorted(row[0] for row in await one.rows()) == sorted([*range(0, 9_000, 1_000)] * 2)
