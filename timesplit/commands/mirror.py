@@ -75,7 +75,7 @@ def run(  # noqa: PLR0913 - one parameter per option
 ) -> int:
     """Copy records, settings and group offsets from the brokers at KAFKA (HOST:PORT) into read-only topics."""
     if not once:
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+        signal.signal(signal.SIGTERM, lambda _, __: sys.exit(0))
     servers, report = load_servers(kafka, source_config), MirrorReport(is_json=is_json, is_following=not once)
     with Mirror(servers, _MirrorClient(address), pattern, report, accepts_loss=accept_loss) as mirror:
         if not once:

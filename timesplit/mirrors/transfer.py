@@ -14,7 +14,7 @@ from sharding.api.mirrors import MirrorLoad, MirrorResult
 from store.records.batches import split_batches
 
 from ..clients.kafka import TopicPartition
-from .progress import TopicProgress, take_results
+from .progress import BACKLOG_BYTES, TopicProgress, take_results
 from .risks import LossPolicy
 from .source import Fetched, Source
 from .target import MirrorTarget
@@ -129,6 +129,8 @@ class RecordTransfer:
         for (key, load), result in zip(lane.loads.items(), lane.results.result() if lane.results else (), strict=True):
             if not (topic := self.topics[key[0]]).accept(result):
                 lane.keys.discard(key)
+                # A node that is short of memory needs ticks to free it, however small the backlog is.
+                topic.unmarked_bytes = BACKLOG_BYTES
                 continue
             topic.move(key, result.end_offset)
             if result.end_offset > load.offset:
