@@ -29,13 +29,12 @@ class Backlog:
         self._floors = {key: TimeFloor(range(offset, ends[key])) for key, offset in self.unscanned.items()}
 
     def add(self, key: TopicPartition, fetched: Fetched) -> None:
-        content = fetched.content
-        bounds = (time_bounds(content[at : at + one.length_bytes], one) for at, one in split_batches(content))
-        try:
-            least_ms = min((one.least_ms for one in bounds), default=TIMESTAMP_MS_MAX)
-        except BatchError:
-            least_ms = TIMESTAMP_MS_MIN  # The node rejects the batch, which stops the topic.
-        self._floors[key].add(fetched.offsets.stop, least_ms)
+        for at, header in split_batches(fetched.content):
+            try:
+                least_ms = time_bounds(fetched.content[at : at + header.length_bytes], header).least_ms
+            except BatchError:
+                least_ms = TIMESTAMP_MS_MIN  # The node rejects the batch, which stops the topic.
+            self._floors[key].add(header.last_offset + 1, least_ms)
         self.unscanned[key] = fetched.offsets.stop
         if fetched.offsets.stop >= self._ends[key]:
             del self.unscanned[key]

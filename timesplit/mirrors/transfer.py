@@ -20,6 +20,8 @@ from .source import Fetched, Source
 from .target import MirrorTarget
 
 FETCH_BYTES: Final = 6 << 20
+# A fetch overshoots the watermark, and a node holds those events in memory, decompressed.
+BACKLOG_FETCH_BYTES: Final = 512 << 10
 LANES_MAX: Final = 2
 # A smaller lag fits into one request.
 LANE_OFFSETS: Final = 10_000
@@ -76,7 +78,7 @@ class RecordTransfer:
             topic.plan_backlog()
             if topic.backlog is not None:
                 positions |= {key: at for key, at in topic.backlog.unscanned.items() if key in readable}
-        found = self._fetch(positions, readable)
+        found = self._fetch(positions, readable, FETCH_BYTES)
         for key, fetched in found.items():
             if (topic := self.topics[key[0]]).backlog is not None:
                 topic.backlog.add(key, fetched)
@@ -94,7 +96,8 @@ class RecordTransfer:
                 ahead if topic.backlog is None or topic.backlog.unscanned else topic.backlog.choose_partitions(ahead)
             )
             positions |= {key: ahead[key] for key in chosen if key in lane.keys and ahead[key] < topic.ends[key]}
-        found, had_load = self._fetch(positions, lane.keys), bool(lane.loads)
+        max_bytes = BACKLOG_FETCH_BYTES if any(self.topics[name].backlog for name, _ in positions) else FETCH_BYTES
+        found, had_load = self._fetch(positions, lane.keys, max_bytes), bool(lane.loads)
         self._settle(lane)
         for key, one in found.items():
             topic, offsets = self.topics[key[0]], one.offsets
@@ -107,11 +110,11 @@ class RecordTransfer:
         return had_load or bool(found)
 
     def _fetch(
-        self, positions: Mapping[TopicPartition, int], readable: set[TopicPartition]
+        self, positions: Mapping[TopicPartition, int], readable: set[TopicPartition], max_bytes: int
     ) -> dict[TopicPartition, Fetched]:
         """Return the partitions that have advanced. Those that cannot in this round are removed from `readable`."""
         wanted = {key: at for key, at in positions.items() if self.topics[key[0]].is_active}
-        found = take_results(self.topics, self.source.fetch(wanted, FETCH_BYTES)) if wanted else {}
+        found = take_results(self.topics, self.source.fetch(wanted, max_bytes)) if wanted else {}
         is_empty = not any(one.offsets for one in found.values())
         for key, at in wanted.items():
             topic = self.topics[key[0]]

@@ -294,7 +294,7 @@ async def test_the_watermark_follows_a_backlog_and_makes_no_event_late(tmp_path)
             patch.object(MirrorTarget, "mark", record),
             patch("timesplit.mirrors.progress.BACKLOG_OFFSETS", 100),
             patch("timesplit.mirrors.backlog.TURN_OFFSETS", 10),
-            patch("timesplit.mirrors.transfer.FETCH_BYTES", 1_000),
+            patch("timesplit.mirrors.transfer.BACKLOG_FETCH_BYTES", 1_000),
         ):
             assert await pair.once() == {}
         assert len(floors_ms) > 10
