@@ -247,6 +247,14 @@ groups:
           summary: "The watermark of {{ $labels.topic }} is {{ $value | humanizeDuration }} behind its newest event"
           description: Final results are that old. Run `timesplit watermark TOPIC` to see what it waits for.
           manual: docs/cep/windows.md#why-a-window-does-not-close
+      - alert: TimesplitMirrorBehind
+        expr: min by (job, topic) (timesplit_mirror_lag_seconds) > 120
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "The mirror {{ $labels.topic }} has not been caught up for {{ $value | humanizeDuration }}"
+          description: Check that `timesplit mirror run` is running, and read its output, before Kafka deletes records that are not copied. A shrinking backlog needs no action.
+          manual: docs/guides/migrate.md#monitoring
       - alert: TimesplitMaterializedViewBlocked
         expr: max by (job, topic) (timesplit_materialized_view_blocked) > 0
         for: 5m

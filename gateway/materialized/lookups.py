@@ -17,8 +17,9 @@ from sharding.api.materialized import Lookup, ViewDefinition, ViewPosition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
-from sharding.errors import NotLeaderError, ShardingError
+from sharding.errors import NotLeaderError, OffsetNotAvailableError, ShardingError
 from sharding.services.stream_access import open_stream
+from sharding.services.watermark_reasons import explain_lookup_wait
 from sharding.topics.configs import is_compacted, is_restoring
 from store.errors import StoreError
 from store.inspection.fix_commands import topics_command
@@ -119,8 +120,10 @@ class LookupGuard:
         self._floors = _get_floors(definition, position)
 
     async def check(self) -> None:
-        """Raises: BlockedError, StaleSnapshotError, and OffsetNotAvailableError during a restore."""
+        """Raises: BlockedError, StaleSnapshotError, and OffsetNotAvailableError while a table is being filled."""
         node = self._node
+        if reason := explain_lookup_wait(node, self._names):
+            raise OffsetNotAvailableError(reason)
         for name, floors in zip(self._names, self._floors, strict=True):
             topic = (await open_stream(node, name)).topic
             if await _has_expired(node, name, await _fetch_first_offsets(node, topic), floors):
@@ -140,7 +143,8 @@ class LookupGuard:
         floors = [*self._floors]
         for at, name in enumerate(self._names):
             stream = await open_stream(self._node, name)
-            if _format_keep_command(self._node, stream.topic):
+            # A mirror follows the log start of its source, whatever its retention.
+            if stream.topic.is_mirror or _format_keep_command(self._node, stream.topic):
                 _, ends = await read_bounds(stream)
                 if name not in known or known[name][0] != ends:
                     known[name] = ends, await _query_floors(sql, owner, name, ends)

@@ -32,7 +32,7 @@ from sharding.node import Node
 from sharding.runtime.rpc import Call
 from sharding.runtime.rpc_codecs import Msgpack
 from sharding.services.record_scan import RecordScanner
-from sharding.topics.schemas_topic import MANAGED_CONFIGS, SCHEMAS_TOPIC
+from sharding.topics.schemas_topic import MANAGED_CONFIGS, SCHEMAS_TOPIC, plan_adoption
 from store.decoding.schema_cache import BUILT_IN_IDS
 
 from . import changes
@@ -162,13 +162,18 @@ class RegistryService:
             return
         if self.log.topic is None:
             raise InvalidRequestError(f"There is no topic {SCHEMAS_TOPIC!r} to adopt. Mirror or restore it first.")
+        if self.log.topic.is_mirror:
+            raise InvalidRequestError(
+                f"Cannot adopt {SCHEMAS_TOPIC!r} while it is a mirror. Stop the other registry and promote the topic"
+                " first. Until then, start the nodes with that registry as schema_registry_url."
+            )
         if (state := self.log.state).context_count or state.unreadable_count:
             raise InvalidRequestError(
                 f"Cannot adopt {SCHEMAS_TOPIC!r}: {state.context_count} of its records belong to contexts, which are"
                 f" not supported, and {state.unreadable_count} are invalid or repeat an id. To do without them, run"
                 f" `timesplit topics alter {SCHEMAS_TOPIC} --config schema.registry.managed=true`."
             )
-        await self._node.topic_admin.set_topic_configs(SCHEMAS_TOPIC, MANAGED_CONFIGS)
+        await self._node.topic_admin.set_topic_configs(SCHEMAS_TOPIC, plan_adoption(self.log.topic.configs))
 
     # Commands
 
@@ -246,7 +251,7 @@ class RegistryService:
             raise RegistryError(
                 RegistryCode.NOT_PERMITTED,
                 f"The schema registry is read-only, because it did not create the topic {SCHEMAS_TOPIC!r}. Stop the"
-                " registry or mirror that writes to the topic, and run `timesplit schemas adopt`.",
+                " registry that writes to the topic, promote it if it is a mirror, and run `timesplit schemas adopt`.",
             )
 
     async def _claim_topic(self, topic: Topic | None) -> None:

@@ -12,7 +12,7 @@ from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.errors import ShardingError
-from sharding.services.watermark_reasons import explain_watermark
+from sharding.services.watermark_reasons import explain_lookup_wait, explain_watermark
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.identifiers import unquote_name
 
@@ -72,7 +72,9 @@ async def fetch_view_rows(
             row |= {column: ms for column, ms in times.items() if ms > TIMESTAMP_MS_MIN}
             row |= {"lag_ms": status.lag_ms, "missed_count": position.missed.count}
             if not cause and row["source"]:
-                row["waiting_for"] = await _explain_wait(node, definition, status.lag_ms)
+                tables = filter(partial(is_allowed, Operation.DESCRIBE), definition.topics[1:])
+                reason = explain_lookup_wait(node, tables)
+                row["waiting_for"] = reason or await _explain_wait(node, definition, status.lag_ms)
         row["state"] = "blocked" if cause else "running"
         return (
             row | {"error": cause or None, "definition": definition.text}

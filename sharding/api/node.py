@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Protocol
 
 from ..access.interfaces import AccessApi
@@ -50,6 +51,8 @@ class NodeApi(Protocol):
     def node_id(self) -> int: ...
     @property
     def cluster_id(self) -> str: ...
+    @property
+    def now_ms(self) -> Callable[[], int]: ...
     @property
     def topics(self) -> TopicsApi: ...
     @property

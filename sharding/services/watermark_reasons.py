@@ -4,6 +4,7 @@ The text needs `Describe` on the topic. Names that clients choose are escaped, b
 """
 
 import asyncio
+from collections.abc import Iterable
 from typing import Final
 
 from store.inspection.fix_commands import topics_command
@@ -19,6 +20,7 @@ from ..topics.configs import has_events, is_compacted, is_restoring
 
 TIMEOUT_S: Final = 2.0
 IDLE_ADVANCE_MS_MIN: Final = 60_000
+MIRROR_BEHIND_MS: Final = 15_000
 
 
 async def explain_watermark(node: NodeApi, name: str, found: WatermarkDescription | None = None) -> str:
@@ -27,7 +29,7 @@ async def explain_watermark(node: NodeApi, name: str, found: WatermarkDescriptio
         async with asyncio.timeout(TIMEOUT_S):
             topic = (stream := node.streams.get(name)).topic
             found, rule = found or await _read_watermark(stream), TickRule.from_configs(topic.configs)
-            if reason := _explain_settings(topic, rule):
+            if reason := _explain_settings(topic, rule) or _explain_mirror(node, topic):
                 return reason
             if (holder := found.held_by) and node.partitions.get_leader(topic, holder.partition)[0] < 0:
                 return f"The watermark of {name} waits for partition {holder.partition}, which has no leader."
@@ -38,7 +40,15 @@ async def explain_watermark(node: NodeApi, name: str, found: WatermarkDescriptio
             ends_ms = [one.last_ms for one in await stream.list_partition_ends() if one.last_ms is not None]
     except (ShardingError, TimeoutError) as error:
         return f"The state of {name} is not available. {error}".strip()
-    return _explain_progress(name, rule, found, max(ends_ms, default=None))
+    return _explain_progress(topic, rule, found, max(ends_ms, default=None))
+
+
+def explain_lookup_wait(node: NodeApi, tables: Iterable[str]) -> str | None:
+    """Return why a materialized view cannot use its lookup tables yet, or None if it can."""
+    for topic in filter(None, map(node.topics.find, tables)):
+        if topic.is_mirror and (state := node.mirrors.find_state(topic)) and state.caught_up_ms is None:
+            return f"The materialized view waits until its lookup table {topic.name!r}, a mirror, has caught up once."
+    return None
 
 
 def quote_id(name: str | None) -> str:
@@ -69,10 +79,23 @@ def _explain_settings(topic: Topic, rule: TickRule) -> str | None:
     return None
 
 
+def _explain_mirror(node: NodeApi, topic: Topic) -> str | None:
+    state = node.mirrors.find_state(topic) if topic.is_mirror else None
+    if state is None or node.now_ms() - (at_ms := state.caught_up_ms or 0) < MIRROR_BEHIND_MS:
+        return None
+    progress = f"was last caught up at {format_timestamp_ms(at_ms)}" if at_ms else "has not caught up yet"
+    return (
+        f"The watermark of {topic.name} waits for its mirror, which {progress}. Check that `timesplit mirror run` is"
+        " running, and read its output."
+    )
+
+
 def _find_hold(found: WatermarkDescription) -> str | None:
     if (txn := found.transaction) is not None:
         return f"the open transaction {quote_id(txn.transactional_id)} in partition {txn.partition}"
     if (recovery := found.recovery) is not None:
+        if recovery.cause == "promotion":
+            return "producers to move here after the mirror's promotion, as recovery.ms allows"
         return f"producers to reconnect after an outage ({recovery.cause}), as recovery.ms allows"
     if found.source is not None:
         return f"the edge source {quote_id(found.source)}. Restore its link, or retire it"
@@ -92,21 +115,24 @@ def _explain_partition(name: str, rule: TickRule, end: PartitionEnd) -> str:
     )
 
 
-def _explain_progress(name: str, rule: TickRule, found: WatermarkDescription, newest_ms: int | None) -> str:
+def _explain_progress(topic: Topic, rule: TickRule, found: WatermarkDescription, newest_ms: int | None) -> str:
     """Explain a watermark that no partition holds, because all are idle or have passed the clock's bound."""
+    name = topic.name
     if newest_ms is None:
         return f"Topic {name} has no events yet."
     if found.watermark_ms is None or found.watermark_ms < newest_ms:
         ahead = f" Partition {found.ahead.partition} has events from the future." if found.ahead else ""
         return f"The watermark of {name} waits for the broker's clock, within lateness.ms or clock.ahead.ms.{ahead}"
     seal = f"timesplit splits --seal --watermark now {'-- ' * name.startswith('-')}{name}"
-    once = f"To close all windows up to now, which makes earlier events late from then on, run `{seal}`."
+    once = f" To close all windows up to now, which makes earlier events late from then on, run `{seal}`."
+    if topic.is_mirror:
+        once = ""  # A mirror accepts no watermark from clients.
     if rule.idle_advance_ms is not None:
-        return f"Topic {name} is idle, and its watermark advances after idle.advance.ms={rule.idle_advance_ms}. {once}"
+        return f"Topic {name} is idle, and its watermark advances after idle.advance.ms={rule.idle_advance_ms}.{once}"
     command = topics_command(
         "alter", name, ["--config", f"idle.advance.ms={max(rule.lateness_ms, IDLE_ADVANCE_MS_MIN)}"]
     )
     return (
         f"Topic {name} is idle, so its last window stays open until a newer event arrives. To let the watermark advance"
-        f" without events, run `{command}`. {once}"
+        f" without events, run `{command}`.{once}"
     )

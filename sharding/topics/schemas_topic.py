@@ -32,6 +32,13 @@ def is_managed(name: str, configs: Mapping[str, str]) -> bool:
     return name == SCHEMAS_TOPIC and get_config(configs, MANAGED_SETTING).lower() == "true"
 
 
+def plan_adoption(configs: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the changes that make the topic managed. They reset the limits that a copy has from Kafka's brokers."""
+    limits = [one for one in _AT_LEAST_DEFAULT if get_int_config(configs, one) < get_int_config({}, one)]
+    limits += [one for one in _DEFAULT_ONLY if one.startswith("message.timestamp.")]
+    return {**dict.fromkeys(limits), **MANAGED_CONFIGS}
+
+
 def check_client_write(name: str, configs: Mapping[str, str]) -> None:
     """Raise InvalidTopicError if only the built-in schema registry may write to the topic."""
     if is_managed(name, configs):

@@ -131,6 +131,11 @@ FIRING = {
         {'timesplit_cep_app_stalled{group="g"}': "1x180"},
         {'timesplit_cep_app_stalled{group="g"}': "0x177 1x3"},
     ),
+    "TimesplitMirrorBehind": (
+        {'timesplit_mirror_lag_seconds{topic="t"}': "5x173 65+60x6"},
+        # The mirror is being restarted.
+        {'timesplit_mirror_lag_seconds{topic="t"}': "5x177 65+60x2"},
+    ),
     "TimesplitMaterializedViewBlocked": (
         {'timesplit_materialized_view_blocked{topic="v"}': "1x180"},
         {'timesplit_materialized_view_blocked{topic="v"}': "0x177 1x3"},

@@ -9,7 +9,7 @@ from tests.support.manual_pages import BLOCK, commands, follow
 from tests.support.markdown import DESIGN_PAGES, DOCS, ROOT
 
 PAGES = [*sorted(ROOT.glob("*.md")), *DESIGN_PAGES, *sorted(DOCS.rglob("*.md"))]
-# The migration guide needs Apache Kafka, so `tests/programs/test_mirror_maker.py` runs it.
+# The migration guide needs Apache Kafka, so `test_migration.py` and `tests/programs/test_mirror_maker.py` run it.
 RUNNABLE_PAGES = [page for page in PAGES if "```console\n" in page.read_text() and page.stem != "migrate"]
 # These pages start several Faust workers or nodes. Other tests cover their behaviour in `make test`.
 SLOW_PAGES = [

@@ -131,6 +131,8 @@ def test_every_exported_metric_is_documented(tmp_path: Path, moto_bucket: Served
         rejected = admin.create_topics([NewTopic("figures", 1)])["figures"].exception(30)
         assert rejected is not None, "the error counter appears only after the first error"
         sync_to_itself(node)
+        source = {"cluster_id": "c", "topic_id": "t", "first_offsets": [0], "settings": {}}
+        httpx.put(f"http://{node.http}/api/v1/topics/m/mirror", json=source, timeout=60, trust_env=False)
         node.post_json("/api/v1/topics", {"name": "timesplit.apps"})
         node.post_json("/api/v1/topics/timesplit.apps/records", {"records": [{"value": {"app": "a", "group": "g"}}]})
         wait_until(lambda: b"cep_app_stalled" in node.get("/metrics", accept="text/plain"), pause_s=0.2)

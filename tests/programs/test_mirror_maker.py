@@ -1,4 +1,4 @@
-"""Runs the commands of docs/guides/migrate.md: MirrorMaker 2 migrates a real Apache Kafka to a node and back."""
+"""Runs the Kafka tools of docs/guides/migrate.md: MirrorMaker 2 migrates a real Apache Kafka to a node and back."""
 
 import os
 import re
@@ -32,7 +32,6 @@ PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "migrate.md").read_text(
 MIRROR_JARS = Path(os.environ.get("TIMESPLIT_MIRROR_JARS") or jars().parent / "kafka-mirror")
 SCRIPTS = {
     "connect-mirror-maker.sh": "org.apache.kafka.connect.mirror.MirrorMaker",
-    "kafka-configs.sh": "org.apache.kafka.tools.ConfigCommand",
     "kafka-consumer-groups.sh": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
     "kafka-get-offsets.sh": "org.apache.kafka.tools.GetOffsetShell",
     "kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",
@@ -311,18 +310,10 @@ def parse_lags(output: str) -> list[int]:
 @pytest.mark.timeout(1_800)
 def test_the_migration_guide_moves_a_kafka_cluster_to_timesplit_and_back(own_node: NodeProcess, tmp_path: Path) -> None:
     lines = [command.line for block in blocks("console") for command in commands(block)]
-    (
-        mirror_forward,
-        kafka_offsets,
-        timesplit_offsets,
-        kafka_group,
-        timesplit_group,
-        set_append_time,
-        clean,
-        delete,
-        reverse,
-        mirror_back,
-    ) = lines
+    delete, reverse, mirror_back, mirror_forward, clean = (one for one in lines if not one.startswith("timesplit "))
+    servers = [f"--bootstrap-server {name}:9092" for name in ("kafka", "timesplit")]
+    kafka_offsets, timesplit_offsets = (f"kafka-get-offsets.sh {one} --topic orders" for one in servers)
+    kafka_group, timesplit_group = (f"kafka-consumer-groups.sh {one} --describe --group billing" for one in servers)
     own_node.start()
     with ApacheKafka(properties={"log.retention.hours": "-1"}) as apache:
         kafka, timesplit = Broker(apache.address), Broker(own_node.kafka)
@@ -352,7 +343,7 @@ def test_the_migration_guide_moves_a_kafka_cluster_to_timesplit_and_back(own_nod
             assert sorted(timesplit.consume("billing", "orders")) == list(range(4_200, 4_300))
             wait(lambda: len(list_times(timesplit, "audit")) == 100, "a copy of the topic with LogAppendTime")
             assert list_times(timesplit, "audit") == list_times(kafka, "audit")
-            runner.run(set_append_time)
+            timesplit.change("audit", message_timestamp_type="LogAppendTime")
             kafka.change("audit", max_message_bytes="3000000")  # The next copy of the settings keeps the type.
             wait(lambda: kafka.settings("audit") == timesplit.settings("audit"), "the settings of that topic")
             timesplit.write("audit", [100])

@@ -49,8 +49,8 @@ def list_topics(address: NodeTarget, *, is_json: bool) -> None:
         show_json(found)
         return
     rows = [{**topic, "records": _count_offsets(topic["offsets"])} for topic in get_rows(found, "topics")]
-    rows = [{**row, "kind": "materialized view" if row.get("is_materialized") else "topic"} for row in rows]
-    kind = ["kind"] if any(row.get("is_materialized") for row in rows) else []
+    rows = [{**row, "kind": _format_kind(row)} for row in rows]
+    kind = ["kind"] if any(row["kind"] != "topic" for row in rows) else []
     show_table(rows, ["name", *kind, "partitions", "replication_factor", "records", "configs"])
     if sys.stdout.isatty() and any(row["records"] for row in rows):
         note = "The records column counts offsets, including transaction markers and aborted or compacted records."
@@ -73,6 +73,13 @@ def describe(topic: str, address: NodeTarget, *, is_json: bool) -> None:
         facts = {**found, "watermark": format_watermark(found["watermark"])}
         if facts.pop("is_materialized", False):
             facts["kind"] = "materialized view; see information_schema.materialized_views"
+        if facts.pop("is_mirror", False):
+            facts["kind"] = _format_kind(found)
+        if mirror := facts.pop("mirror", None):
+            source = cast("Row", cast("Row", mirror)["source"])
+            facts["source"] = f"Kafka cluster {source['cluster_id']}, topic id {source['topic_id']}"
+            if isinstance(promoted_ms := source["promoted_ms"], int):
+                facts["promoted"] = format_timestamp(promoted_ms)
         retention = cast("Row", facts.pop("retention", {}))
         facts |= _format_retention(retention)
         show_table([{"property": name, "value": value} for name, value in facts.items()])
@@ -301,6 +308,13 @@ def delete(topic: str, address: NodeTarget, *, is_json: bool) -> None:
 
 
 command.add_command(propose.command)
+
+
+def _format_kind(topic: Row) -> str:
+    if not topic.get("is_mirror"):
+        return "materialized view" if topic.get("is_materialized") else "topic"
+    at_ms = cast("Row", topic["mirror"])["caught_up_ms"]
+    return f"mirror, caught up at {format_timestamp(at_ms)}" if isinstance(at_ms, int) else "mirror, not caught up yet"
 
 
 def _format_retention(retention: Row) -> dict[str, str]:

@@ -49,6 +49,7 @@ from ..observability.metrics import (
     collect_topic_metrics,
     collect_transaction_metrics,
 )
+from ..observability.mirror_metrics import collect_mirror_metrics
 from ..observability.process_metrics import collect_process_metrics
 from ..observability.prometheus import Exposition
 from ..observability.readiness import collect_health_reasons
@@ -128,6 +129,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     exposition.add(lambda: collect_source_metrics(node.sources.list_led_sources(), wall_ms()))
     exposition.add(lambda: collect_sync_metrics(node.sync.list_led_statuses(), node.sync.counts, wall_ms()))
     exposition.add(lambda: collect_materialized_metrics(node.materialized.list_led()))
+    exposition.add(lambda: collect_mirror_metrics(node))
     apps = CepMetrics(AppReportReader(node, wall_ms))
     exposition.add_refresher(apps.refresh)
     exposition.add(apps.collect)

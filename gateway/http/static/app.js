@@ -16,6 +16,7 @@ import { SCREENS, TABS } from "./screens.js";
 import { COUNT_NOTE, clearSidebar, countRecords, drawSidebar, hasAllOffsets } from "./sidebar.js";
 import { findTopic, isInternal, toBaseName } from "./topic_names.js";
 import { formatBytes, formatNumber } from "./format.js";
+import { drawMirror, isWritable } from "./mirrors.js";
 
 const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000, DELETIONS_SHOWN_MAX = 3;
 
@@ -155,7 +156,7 @@ function drawObstacle(context, error) {
   drawSidebar(context);
   drawTitle(context);
   render(byId("below"), make("p", {}, describeFailure(error)),
-    make("p.quiet", {}, make("a", { href: viewUrl({ screen: "manage", topic: topic.name }) }, "Manage this topic"), ` to see its settings and partitions${topic.is_materialized ? "" : ", or to produce a record"}.`));
+    make("p.quiet", {}, make("a", { href: viewUrl({ screen: "manage", topic: topic.name }) }, "Manage this topic"), ` to see its settings and partitions${isWritable(topic) ? ", or to produce a record" : ""}.`));
 }
 
 function drawMissingExtra(context, title, text) {
@@ -199,6 +200,7 @@ async function show(thisRefreshId, isUserChange) {
   drawDeletions(context.topics);
   refreshStatuses(context.topics).then((isNew) => { if (isNew && !isLocked && !isBusy) refresh(); });
   drawStatus(topic, context.topics);
+  drawMirror(topic);
   const { extra, title } = SCREENS[name], advice = extra && describeMissingExtra(context.cluster, extra, "This screen");
   if (advice) return drawMissingExtra(context, title, advice);
   // A denied request is not repeated in every refresh, because each denial is written to the audit log.
@@ -237,6 +239,7 @@ async function handleError(error) {
     clearSidebar();
     drawDeletions([]);
     clearStatuses();
+    drawMirror(null);
     closeScreen();
     cached = {};
     denial = null;
@@ -276,6 +279,7 @@ async function startSession() {
   isLocked = false;
   denial = null;
   clearStatuses();
+  drawMirror(null);
   refresh();
   try {
     await Promise.all([showUser(startSession), showWarnings()]);

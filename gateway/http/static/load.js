@@ -11,6 +11,7 @@ import { UploadLease, describeLateness } from "./upload_lease.js";
 import { describeFailure } from "./forms.js";
 import { TopicForm } from "./topic_form.js";
 import { formatNumber, pluralize } from "./format.js";
+import { isWritable } from "./mirrors.js";
 
 export const name = "New topic";
 /** This screen needs no topic and no time axis. */
@@ -110,7 +111,7 @@ function createLoader() {
   }
 
   function drawForm() {
-    const pick = file && select("into", [["", "a new topic"], ...topics.filter((one) => !one.is_materialized).map((one) => [one.name, one.name])], into, (value) => {
+    const pick = file && select("into", [["", "a new topic"], ...topics.filter(isWritable).map((one) => [one.name, one.name])], into, (value) => {
       into = value;
       drawForm();
       applyChoices({ types: {} });

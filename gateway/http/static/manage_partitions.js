@@ -6,6 +6,7 @@ import { showFormDialog } from "./confirm.js";
 import { make } from "./dom.js";
 import { formatNumber, pluralize } from "./format.js";
 import { field } from "./forms.js";
+import { isWritable } from "./mirrors.js";
 import { formatReplicaLag, renderReplicas } from "./replicas.js";
 import { VirtualTable } from "./virtual_table.js";
 
@@ -29,12 +30,12 @@ async function addPartitions(path, { name, partitions }) {
   updateView({});
 }
 
-export function openPartitions({ path, topic: { is_materialized: isFixed } }) {
+export function openPartitions({ path, topic: opened }) {
   const request = new LatestRequest(), grid = make("div.panel.table"), note = make("p.quiet", { hidden: true }, "The offsets of some partitions are unknown, because none of their replicas responded.");
   let topic = null, rows = [];
   const table = new VirtualTable(grid, { label: "partitions", rowAt: (n) => rows[n] });
   return {
-    node: make("div.block", {}, grid, note, !isFixed && make("div", {}, make("button", { type: "button", "data-key": "add partitions", onclick: () => addPartitions(path, topic) }, "Add partitions…"))),
+    node: make("div.block", {}, grid, note, isWritable(opened) && make("div", {}, make("button", { type: "button", "data-key": "add partitions", onclick: () => addPartitions(path, topic) }, "Add partitions…"))),
     async refresh(context) {
       ({ topic } = context);
       const found = await request.run(String(context.now), (signal) => callApi(`${path}/partitions?redirect=false`, { signal }));

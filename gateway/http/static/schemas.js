@@ -20,7 +20,7 @@ const notice = (title, ...text) => make("p.panel.warning", {}, make("b", {}, `${
 
 function drawNotice({ state, mode, installAdvice }) {
   if (state === "external") return notice("This node uses an external schema registry.", "Its setting ", make("code", {}, "schema_registry_url"), " turns the built-in registry off. Manage the schemas in that registry.");
-  if (state === "foreign") return notice("The registry is read-only.", "Another registry created the topic _schemas. Stop that registry, and then run ", make("code", {}, "timesplit schemas adopt"), ".");
+  if (state === "foreign") return notice("The registry is read-only.", "Another registry created the topic _schemas. Stop that registry, promote the topic if it is a mirror, and then run ", make("code", {}, "timesplit schemas adopt"), ".");
   if (installAdvice) return notice("The schema registry is not installed.", installAdvice);
   return mode?.startsWith("READONLY") && notice("The registry is read-only.", `Its mode is ${mode}. To allow changes, set the mode to READWRITE with `, make("code.whole", {}, "PUT /mode"), ".");
 }

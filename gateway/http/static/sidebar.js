@@ -4,6 +4,7 @@ import { EMPTY_SELECTION, updateView, viewUrl } from "./url_state.js";
 import { byId, make, render, select } from "./dom.js";
 import { formatCompact, formatNumber, pluralize } from "./format.js";
 import { findProblem } from "./materialized.js";
+import { findMirrorProblem } from "./mirrors.js";
 import { isInternal } from "./topic_names.js";
 
 const COMPACT_COUNT_MIN = 1e7, ITEMS_SHOWN_MAX = 500, SEARCHED_ITEMS_MIN = 12;
@@ -35,7 +36,7 @@ function listTopics({ topics, topic }, isStandalone) {
   const toItem = (one) => {
     const count = countRecords(one), isKnown = hasAllOffsets(one);
     return {
-      name: one.name, isChosen: one === topic, isInternal: isInternal(one), problem: findProblem(one), note: !isKnown ? "–" : count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count),
+      name: one.name, isChosen: one === topic, isInternal: isInternal(one), isMirror: one.is_mirror, problem: findProblem(one) ?? findMirrorProblem(one), note: !isKnown ? "–" : count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count),
       title: isKnown ? `${formatCount(count)}. ${COUNT_NOTE}` : "No replica of some partitions responds.", pick: () => updateView({ ...EMPTY_SELECTION, topic: one.name, ...(isStandalone ? { screen: "stream" } : {}) }),
     };
   };
@@ -55,7 +56,7 @@ const allowBreaks = (name) => name.split(/(?<=[^._][._])/).map((part, index) => 
 function renderList(title, id, items) {
   return make("ul.list", { id }, items.map((one) => make("li", {}, make("button", {
     type: "button", "aria-current": String(one.isChosen), "data-key": `${title} ${one.name}`, onclick: one.pick,
-  }, make("span", {}, allowBreaks(one.name)), one.problem ? make("small.tag.warns", { title: `This materialized view is ${one.problem}.` }, one.problem) : make("small", { title: one.title }, one.note)))));
+  }, make("span", {}, allowBreaks(one.name)), one.problem ? make("small.tag.warns", { title: `This ${one.isMirror ? "mirror" : "materialized view"} is ${one.problem}.` }, one.problem) : make("small", { title: one.title }, one.isMirror && "mirror · ", one.note)))));
 }
 
 /** Render the drop-down that replaces the list on a phone. */

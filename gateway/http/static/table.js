@@ -10,6 +10,7 @@ import { RecordPager } from "./records.js";
 import { VirtualTable } from "./virtual_table.js";
 import { Tail } from "./tail.js";
 import { formatNumber, pluralize } from "./format.js";
+import { isWritable } from "./mirrors.js";
 
 const POSITION_COLUMNS = ["_ts", "_partition", "_offset"], FORMATS = ["csv", "json", "parquet", "arrow"];
 const TEXT_NOT_FOUND = "No records match. Avro and Protobuf values are searched as bytes, so filter them by an attribute.";
@@ -95,7 +96,7 @@ export class RecordTable {
       }, `${formatNumber(this.#lateCount)} late`),
       this.#isDisconnected && view.tail && make("span.tag.warns", {}, "waiting for the node"),
       this.#newer > 0 && make("button", { type: "button", "data-key": "newer", onclick: () => { this.#newer = 0; this.#rows.scrollToRow(0); this.#drawHeader(); } }, `${pluralize(this.#newer, "newer record")}`),
-      topic.is_materialized ? make("span.right") : make("a.right", { href: viewUrl({ screen: "manage", part: "produce", topic: topic.name }) }, "Produce a record"), tail,
+      !isWritable(topic) ? make("span.right") : make("a.right", { href: viewUrl({ screen: "manage", part: "produce", topic: topic.name }) }, "Produce a record"), tail,
       make("details.download", {}, make("summary", {}, "Download"),
         make("div.box", { onclick: closeMenu }, FORMATS.map((form) => make("a", { href: `/api/v1${path}/events?${params}&${downloadQuery(form)}`, download: `${topic.name}.${form}` }, form)))));
   }

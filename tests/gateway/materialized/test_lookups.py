@@ -1,5 +1,6 @@
 """A step joins its lookup tables as they are then, and never uses one that has lost keys."""
 
+import asyncio
 import json
 import shlex
 from contextlib import nullcontext
@@ -10,7 +11,9 @@ import pytest
 
 from gateway.materialized.errors import BlockedError, StaleSnapshotError
 from gateway.materialized.lookups import list_notices
+from gateway.materialized.runner import PATIENCE_S
 from sharding.access.interfaces import AclFilter, Operation
+from sharding.api.mirrors import MirrorLoad, MirrorMark, MirrorRequest
 from sharding.api.topics import NewTopic
 from sharding.errors import ForbiddenError, OffsetNotAvailableError
 from sharding.shards.commands.splits import RaiseLogStart
@@ -20,6 +23,7 @@ from store.model.events import Record
 from store.model.schema import Schema
 from store.query.key_scan import KeyScan
 from store.query.latest_source import LatestSource
+from store.records.batches import encode_batch
 from tests.gateway.materialized.test_service import ADMIN, ANN, LISTING
 from tests.gateway.materialized.test_step import RISES, after_first_query, seal
 from tests.gateway.sql.test_latest_cache import produce_avro
@@ -317,3 +321,50 @@ async def test_a_statement_that_cannot_report_on_its_table_changes_nothing(tmp_p
                 await one.define(NAMES)
         assert (one.node.topics.find("v"), one.node.topics.get("z").schema) == (None, None)
         assert (await one.define(NAMES))[1:] == await list_notices(one.node, one.make_context().definition) != []
+
+
+async def load_name(one, offset, name, log_start=0):
+    record = Record(offset, START_MS, b"1", json.dumps({"id": 1, "name": name}).encode())
+    content = memoryview(encode_batch([record], base_offset=offset))
+    load = MirrorLoad(one.node.topics.get("z").topic_id, 0, offset, offset + 1, content, log_start)
+    assert (await one.wait(one.node.mirrors.load([load]))).results[0].end_offset == offset + 1
+
+
+async def create_mirrored_table(one):
+    await one.wait(one.node.mirrors.follow("z", MirrorRequest("cluster", "id", [0], COMPACTED)))
+    await one.node.topic_admin.set_topic_configs("z", schema_configs(Schema.of(ZONES)))
+    await load_name(one, 0, "old")
+    await one.define(NAMES)
+
+
+async def mark_caught_up(one):
+    await one.wait(one.node.mirrors.load([MirrorMark(one.node.topics.get("z").topic_id, one.node.now_ms())]))
+
+
+@pytest.mark.parametrize("is_promoted", [False, True])
+async def test_a_mirrored_table_is_awaited_until_it_has_caught_up_or_is_promoted(tmp_path, is_promoted):
+    async with view_node(tmp_path) as one:
+        await create_mirrored_table(one)
+        await one.write((0, 1))
+        await one.close_before(1_000)
+        one.views.scheduler.start()
+        await asyncio.sleep(2 * PATIENCE_S)
+        ((state, reason),) = await one.query("SELECT state, waiting_for FROM information_schema.materialized_views")
+        assert (state, "'z'" in reason, await one.rows("name")) == ("running", True, [])
+        with pytest.raises(OffsetNotAvailableError, match="'z'"):
+            await one.query('FROM "v.__current"')
+        await load_name(one, 1, "new")
+        await (one.wait(one.node.mirrors.promote("z", [2])) if is_promoted else mark_caught_up(one))
+        await asyncio.sleep(PATIENCE_S)
+        assert await one.rows("name") == [(0, "new")]
+
+
+async def test_replaced_rows_that_the_source_of_a_mirrored_table_deletes_do_not_block(tmp_path):
+    async with view_node(tmp_path) as one:
+        await create_mirrored_table(one)
+        await load_name(one, 1, "new")
+        await mark_caught_up(one)
+        assert await look_up(one, 0) == "new"
+        await load_name(one, 2, "newer", log_start=1)
+        assert await one.node.partition_reads.list_offset_ranges([(one.node.topics.get("z"), 0)]) == [(1, 3)]
+        assert await look_up(one, 1) == "newer"

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from sharding.api.lateness import LateClient
+from sharding.api.mirrors import MirrorMark, MirrorRequest
 from sharding.errors import InvalidTimestampError, NotLeaderError
 from sharding.services.lateness_advice import add_advice
 from sharding.services.watermark_reasons import explain_watermark
@@ -20,6 +21,7 @@ from tests.support.partitions import append
 from tests.support.spread_cluster import spread_cluster
 from tests.support.time_node import time_node
 from timesplit.observability.finality_metrics import collect_finality_metrics
+from timesplit.observability.mirror_metrics import collect_mirror_metrics
 
 pytestmark = pytest.mark.virtual_time
 
@@ -176,3 +178,19 @@ async def test_neither_a_mirror_nor_a_client_id_leads_to_a_command(tmp_path):
         advice = add_advice(found, mirror, 0.99, now_ms=one.clock.now_ms(), capacity_count=0).advice
         assert "hostname" in advice
         assert not re.search(r"[`\n]|\.ms", advice)
+
+
+async def test_a_stopped_mirror_is_the_reason_and_its_lag_grows_until_its_promotion(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as one:
+        node = one.node
+        await node.mirrors.follow("t", MirrorRequest("cluster", "id", [0], {}))
+        await node.topic_admin.set_topic_configs("t", {"view.enabled": "true"})
+        assert "has not caught up" in await explain_watermark(node, "t")
+        assert [sample.value for sample in collect_mirror_metrics(node)] == [0, 0]
+        await node.mirrors.load([MirrorMark(node.topics.get("t").topic_id, read_ms := node.now_ms())])
+        assert "mirror" not in await explain_watermark(node, "t")
+        one.clock.advance(20_000)
+        assert "was last caught up" in await explain_watermark(node, "t")
+        assert [sample.value for sample in collect_mirror_metrics(node)] == [read_ms / 1_000, 20]
+        await node.mirrors.promote("t", [0])
+        assert [*collect_mirror_metrics(node)] == []

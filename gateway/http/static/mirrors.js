@@ -1,0 +1,24 @@
+// The status of topics that `timesplit mirror` copies from Kafka: a tag in the sidebar, and a panel.
+
+import { byId, make, replace, withCode } from "./dom.js";
+import { formatIsoTime } from "./time.js";
+
+const BEHIND_MS = 60_000;
+let drawn = "";
+
+/** Return whether clients may produce to a topic and add partitions to it. */
+export const isWritable = (topic) => !topic.is_materialized && !topic.is_mirror;
+
+/** Return "behind" for a mirror that has not been caught up lately, and otherwise null. */
+export const findMirrorProblem = (topic) => (topic.is_mirror && Date.now() - (topic.mirror.caught_up_ms ?? 0) >= BEHIND_MS ? "behind" : null);
+
+/** Draw the panel of the selected topic. It stays empty unless that is a mirror. */
+export function drawMirror(topic) {
+  const state = topic?.is_mirror ? topic.mirror : null, problem = state && findMirrorProblem(topic);
+  if (drawn === (drawn = JSON.stringify([state, problem]))) return;
+  replace(byId("mirror"), state && [
+    make("div.line", {}, make("span", {}, "Read-only mirror of Kafka cluster ", make("code", {}, state.source.cluster_id)), problem && make("span.tag.warns", {}, problem),
+      make("span.fact", {}, "last caught up ", make("b", {}, state.caught_up_ms === null ? "never" : formatIsoTime(new Date(state.caught_up_ms).toISOString())))),
+    problem && make("p.quiet", {}, withCode("Records may be missing, and final results wait for them. Check that `timesplit mirror run` is running, and read its output.")),
+  ]);
+}
