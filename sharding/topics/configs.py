@@ -285,6 +285,7 @@ _KAFKA_SETTINGS = (
     _long("remote.copy.lag.ms", 0, "The age before which records are not uploaded, in ms.", minimum=-1),
     _long("remote.copy.lag.bytes", -1, "The size of the newest records that are not uploaded, in bytes.", minimum=-1),
     _flag("errors.deadletterqueue.group.enable", "false", "Whether share groups may write dead letters to the topic."),
+    _int("max.decompressed.message.bytes", 2_147_483_639, "Kafka's limit on decompressed data, in bytes.", minimum=1),
 )  # fmt: skip
 
 _TIMESPLIT_SETTINGS = (
@@ -513,6 +514,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "remote.copy.lag.ms": 9,
     "remote.copy.lag.bytes": 9,
     "errors.deadletterqueue.group.enable": 9,
+    "max.decompressed.message.bytes": 9,
     "restoring": 7,
     "restore.id": 7,
 }
@@ -538,6 +540,7 @@ BROKER_NAMES: Final[Mapping[str, str]] = {
     "local.retention.bytes": "log.local.retention.bytes",
     "local.retention.ms": "log.local.retention.ms",
     "max.compaction.lag.ms": "log.cleaner.max.compaction.lag.ms",
+    "max.decompressed.message.bytes": "max.decompressed.message.bytes",
     "max.message.bytes": "message.max.bytes",
     "message.timestamp.after.max.ms": "log.message.timestamp.after.max.ms",
     "message.timestamp.before.max.ms": "log.message.timestamp.before.max.ms",
