@@ -62,9 +62,10 @@ def test_a_trial_uses_the_teams_registry_and_the_move_takes_over_its_schemas(tmp
             hourly = {"q": "SELECT sold FROM hourly ORDER BY began"}
             wait_until(lambda: node.post_json("/api/v1/sql", hourly)["rows"] == [{"sold": 1}, {"sold": 2}], pause_s=0.2)
             assert re.search(r"orders\s+0\s+2\s", run(node, *group))
+            run(node, "topics", "alter", "orders", "--config", "recovery.ms=600000")
             run(node, *promote)
             assert "promoted" in run(node, "topics", "describe", "orders")
-            assert "promotion" in run(node, "watermark", "orders")
+            assert "promotion" in node.get_json("/api/v1/topics/orders/watermark")["reason"]
             run(node, *mirror_schemas)
             with pytest.raises(ClientError, match="promote"):
                 run(node, *adopt)

@@ -77,7 +77,7 @@ def describe(topic: str, address: NodeTarget, *, is_json: bool) -> None:
             facts["kind"] = _format_kind(found)
         if mirror := facts.pop("mirror", None):
             source = cast("Row", cast("Row", mirror)["source"])
-            facts["source"] = f"Kafka cluster {source['cluster_id']}, topic id {source['topic_id']}"
+            facts["copied from"] = f"Kafka cluster {source['cluster_id']}, topic id {source['topic_id']}"
             if isinstance(promoted_ms := source["promoted_ms"], int):
                 facts["promoted"] = format_timestamp(promoted_ms)
         retention = cast("Row", facts.pop("retention", {}))
