@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
@@ -16,7 +17,7 @@ from tests.clients.kafka_tools import jars
 from tests.support.certificates import Authority
 from tests.support.ports import free_ports
 
-READY_DEADLINE_S = 60.0
+READY_DEADLINE_S = 180.0
 CLIENT_DEADLINE_S = 3_600.0
 CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
 PASSWORD = "secret"
@@ -138,16 +139,15 @@ class ApacheKafka:
         from confluent_kafka import KafkaException
         from confluent_kafka.admin import AdminClient
 
+        admin = AdminClient(self.client | {"log_level": 0, "reconnect.backoff.max.ms": 200})
         end = time.monotonic() + READY_DEADLINE_S
         while time.monotonic() < end and all(process.poll() is None for process in self.processes):
-            try:
-                admin = AdminClient(self.client | {"log_level": 0})
-                brokers = admin.list_topics(timeout=1).brokers
-                if len(brokers) == self._count:
+            with suppress(KafkaException):
+                if len(admin.list_topics(timeout=5).brokers) == self._count:
                     return
-            except KafkaException:
-                continue
-        raise RuntimeError(f"Apache Kafka did not start: {(self._folder / 'log1').read_text()[-2000:]}")
+            time.sleep(0.1)
+        logs = "\n".join(f"{log.name}: {log.read_text()[-2000:]}" for log in sorted(self._folder.glob("log?")))
+        raise RuntimeError(f"Apache Kafka did not start (exit codes {[one.poll() for one in self.processes]}):\n{logs}")
 
     def __exit__(self, *_: object) -> None:
         for process in self.processes:

@@ -47,6 +47,7 @@ TINY = [
     "materialized_views --events 30000 --rounds 1 --topics 2 --rate 100 --window-seconds 2 --seconds 3 --warmup 1",
     "memory_bound --seconds 1",
     "memory_bound --seconds 1 --container-mib 512",
+    "mirror --gb 0.2 --topics 2 --rate 100 --warmup 1 --seconds 1",
     "misbehaving_clients --connections 8 --turns 1 --seconds 1",
     (
         "mix --parts fixed idle --modes dashboards --topics 2 --rate 50 --seconds 1 --warmup 1 --kafka-warmup 3"

@@ -101,7 +101,10 @@ EVIDENCE = (
     ),
     FLINK,
     Group(
-        "benchmarks", "Every benchmark at a tiny size", "benchmarks", "clickhouse kafka questdb quix seaweedfs chromium"
+        "benchmarks",
+        "Every benchmark at a tiny size",
+        "benchmarks",
+        "clickhouse kafka mirror questdb quix seaweedfs chromium",
     ),
     Group(
         "processes",
