@@ -82,6 +82,7 @@ class FakeKafka:
         self.topics: dict[str, FakeTopic] = {}
         self.groups: dict[str, dict[tuple[str, int], tuple[int, str]]] = {}
         self.active_groups, self.denied, self.down = set[str](), set[str](), set[int]()
+        self.hung = set[int]()
         self.has_acls = self.is_throttled = False
         self.versions = {1: 17, 2: 9, 3: 12, 9: 9, 16: 5, 18: 4, 29: 3, 32: 4}
         self.request_counts = Counter[str]()
@@ -206,6 +207,9 @@ class FakeKafka:
                 key, version = int.from_bytes(frame[:2]), int.from_bytes(frame[2:4])
                 if broker in self.down or version > self.versions[key]:
                     return
+                if broker in self.hung:
+                    self.request_counts["ignored"] += 1
+                    continue
                 module = MESSAGES[key]
                 name, api = module.__name__.rpartition(".")[2], (key, version, module.FLEXIBLE_FROM)
                 body = 10 + int.from_bytes(frame[8:10]) + (request_header_version(*api) == 2)
@@ -236,6 +240,8 @@ class FakeKafka:
         )
 
     def _describe_acls(self, _broker: int, _request: object) -> object:
+        if "kafka-cluster" in self.denied:
+            return describe_acls.DescribeAclsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
         return describe_acls.DescribeAclsResponse(error_code=0 if self.has_acls else ErrorCode.SECURITY_DISABLED)
 
     def _metadata(self, _broker: int, request: metadata.MetadataRequest) -> object:
@@ -293,6 +299,9 @@ class FakeKafka:
             end = log.stable_end if request.isolation_level else log.end
             batches = [batch.content for batch in log.batches if one.fetch_offset < batch.offsets.stop <= end] or [b""]
             room = min(one.partition_max_bytes, request.max_bytes - sent_bytes)
+            if self.topics[name].configs.get("remote.storage.enable"):
+                # The remote read times out, but its room was reserved.
+                batches, sent_bytes = [b""], sent_bytes + room
             oversized = b"" if sent_bytes else batches[0]
             part.records = content = b"".join(batches)[:room] if len(batches[0]) <= room else oversized
             sent_bytes += len(content)
@@ -300,7 +309,7 @@ class FakeKafka:
             part.aborted_transactions = [
                 fetch.AbortedTransaction(producer, offsets.start)
                 for producer, offsets in log.aborted
-                if offsets.stop > one.fetch_offset
+                if request.isolation_level and offsets.stop > one.fetch_offset
             ]
         return fetch.FetchResponse(responses=[] if self.is_throttled else responses)
 

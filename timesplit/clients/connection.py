@@ -168,6 +168,9 @@ class ClientConnection(NodeConnection):
         self._socket.settimeout(RESPONSE_TIMEOUT_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
+    def set_timeout(self, timeout_s: float) -> None:
+        self._socket.settimeout(timeout_s)
+
     def close(self) -> None:
         self._socket.close()
 

@@ -11,7 +11,7 @@ from gateway.wire.messages.sasl_handshake import SaslHandshakeRequest
 from sharding.access.interfaces import Mechanism
 
 from ..errors import LoginError
-from .connection import SASL_AUTHENTICATE, SASL_HANDSHAKE, ClientConnection
+from .connection import RESPONSE_TIMEOUT_S, SASL_AUTHENTICATE, SASL_HANDSHAKE, ClientConnection
 from .listener_selection import Servers
 from .scram import MECHANISMS, PLAIN, ScramLogin
 from .tls_diagnostics import CA_OPTION, make_certificate_error
@@ -35,9 +35,10 @@ class Connector:
         self._tls = servers.credentials.make_tls_context() if servers.protocol.has_tls else None
         self._mechanism = servers.credentials.mechanism or MECHANISMS[0]
 
-    def open(self, address: tuple[str, int]) -> ClientConnection:
+    def open(self, address: tuple[str, int], timeout_s: float = RESPONSE_TIMEOUT_S) -> ClientConnection:
         """Connect to a listener and authenticate if it requires SASL. Raises LoginError, OSError or WireError."""
         connection = self._connect(address)
+        connection.set_timeout(timeout_s)
         if not self._protocol.has_sasl:
             return connection
         try:

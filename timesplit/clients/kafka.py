@@ -372,7 +372,8 @@ class KafkaCluster:
             try:
                 return self._connect(address)
             except OSError as error:
-                last_error = error
+                # A node that has lost power would otherwise cost every request a timeout.
+                last_error, self._addresses = error, [*self._addresses[1:], address]
         raise last_error or RetriableKafkaError("No node address is known.")
 
     def _connect(self, address: Address) -> NodeConnection:

@@ -4,12 +4,11 @@ import re
 import signal
 import sys
 from pathlib import Path
-from typing import ClassVar, Final
 
 import click
 
+from ..clients.failover import FailoverClient
 from ..clients.node_address import NodeTarget
-from ..clients.node_client import NodeClient
 from ..errors import TimesplitError
 from ..mirrors.mirror import Mirror
 from ..mirrors.promotion import describe_transaction, promote_by_force, promote_verified
@@ -17,15 +16,7 @@ from ..mirrors.source import load_servers
 from ..mirrors.target import MirrorTarget
 from .aliases import AliasedGroup
 from .connection_options import node_options, options
-from .mirror_report import MirrorReport
-
-NO_MATCH: Final = "No topic matches --topics. It must match the whole name of a topic that the login may read."
-
-
-class _MirrorClient(NodeClient):
-    """Does not wait for an hour for a node that has lost power."""
-
-    timeout_s: ClassVar[float] = 60.0
+from .mirror_report import NO_MATCH, MirrorReport
 
 
 def _compile_pattern(_: click.Context, __: click.Parameter, text: str) -> re.Pattern[str]:
@@ -77,10 +68,11 @@ def run(  # noqa: PLR0913 - one parameter per option
     if not once:
         signal.signal(signal.SIGTERM, lambda _, __: sys.exit(0))
     servers, report = load_servers(kafka, source_config), MirrorReport(is_json=is_json, is_following=not once)
-    with Mirror(servers, _MirrorClient(address), pattern, report, accepts_loss=accept_loss) as mirror:
+    with Mirror(servers, FailoverClient(address), pattern, report) as mirror:
+        mirror.losses.is_accepted = accept_loss
         if not once:
             mirror.follow()
-        mirror.catch_up(is_last=True)
+        mirror.catch_up()
         if not (topics := mirror.topics.values()):
             raise TimesplitError(NO_MATCH)
         for topic in (one for one in topics if one.open_transactions and one.caught_up_ms is None):
@@ -96,14 +88,14 @@ def promote(
     kafka: str, *, pattern: re.Pattern[str], source_config: Path | None, force: bool, address: NodeTarget, is_json: bool
 ) -> int:
     """Copy the rest, verify that the source's producers have stopped, and make the mirrored topics writable."""
-    client, report = _MirrorClient(address), MirrorReport(is_json=is_json)
+    client, report = FailoverClient(address), MirrorReport(is_json=is_json)
     if force:
         topics, groups = promote_by_force(MirrorTarget(client), pattern), {}
     else:
         with Mirror(load_servers(kafka, source_config), client, pattern, report) as mirror:
             groups, topics = promote_verified(mirror, MirrorTarget(client)), mirror.topics.values()
     if not topics:
-        raise TimesplitError("No mirror matches --topics. It must match the whole name." if force else NO_MATCH)
+        raise TimesplitError(NO_MATCH.replace("No topic", "No mirror"))
     exit_code = report.show_result(topics, groups)
     if force:
         report.warn("Nothing was verified. The newest records and group offsets of the source may be missing.")

@@ -1,6 +1,5 @@
 """Prints the progress, lag and problems of `timesplit mirror`."""
 
-import sys
 import time
 from collections.abc import Collection, Mapping
 from typing import Final
@@ -12,7 +11,8 @@ from ..mirrors.progress import TopicProgress
 from .data_warnings import show_warnings
 from .tables import format_table, get_terminal_width, show_json
 
-TABLE_S: Final = 10.0
+NO_MATCH: Final = "No topic that the login may read matches --topics, a regular expression for whole names: 'a|b.*'."
+TABLE_S: Final = 5.0
 # A warning or problem that persists is repeated after this time.
 REPEAT_S: Final = 300.0
 
@@ -32,7 +32,6 @@ class MirrorReport:
     def warn(self, message: str) -> None:
         if message not in self._shown:
             self._shown.add(message)
-            _show_status("")
             show_warnings([message])
 
     def show_progress(self, topics: Collection[TopicProgress]) -> None:
@@ -40,21 +39,17 @@ class MirrorReport:
             self._repeat_s, self._shown, self._stopped = now_s + REPEAT_S, set(), set()
         self._show_problems(topics)
         if self._is_following and not topics:
-            self.warn("No topic matches --topics yet. It must match the whole name of a topic that the login may read.")
+            self.warn(NO_MATCH)
         if now_s >= self._table_s and topics:
             for delay, name in {one.delay: one.name for one in topics if one.delay and self._rows}.items():
                 self.warn(f"Topic {name} is waiting: {delay}")
             previous, self._rows, self._table_s = self._rows, [_make_row(one) for one in topics], now_s + TABLE_S
-            _show_status("")
             if self._rows != previous:
                 text = orjson.dumps({"topics": self._rows}).decode() if self._is_json else _format(self._rows) + "\n"
                 click.echo(text, err=not self._is_following)
-        megabytes, lag = sum(one.copied_bytes for one in topics) / 1e6, sum(one.lag for one in topics)
-        _show_status(f"Copied {sum(one.copied_count for one in topics):,} offsets ({megabytes:,.1f} MB), lag {lag:,}")
 
     def show_result(self, topics: Collection[TopicProgress], groups: Mapping[str, str]) -> int:
         """Print the final state, and return the exit code."""
-        _show_status("")
         self._show_problems(topics)
         for group, reason in sorted(groups.items()):
             self.warn(f"The offsets of group {group!r} differ from the source's: {reason}")
@@ -68,7 +63,6 @@ class MirrorReport:
     def _show_problems(self, topics: Collection[TopicProgress]) -> None:
         for topic in topics:
             if topic.problem and topic.name not in self._stopped:
-                _show_status("")
                 click.secho(f"Topic {topic.name} is stopped. {topic.problem}", err=True, fg="red")
         self._stopped = {one.name for one in topics if one.problem}
 
@@ -86,7 +80,7 @@ def _make_row(topic: TopicProgress) -> dict[str, object]:
         "topic": topic.name,
         "state": next((name for name, applies in states.items() if applies), "caught up"),
         "partitions": len(topic.positions or topic.ends) or None,
-        "copied": topic.copied_count,
+        "offsets": topic.copied_count,
         "bytes": topic.copied_bytes,
         "lag": topic.lag if topic.ends and topic.positions else None,
         "problem": topic.problem or topic.delay or None,
@@ -95,8 +89,3 @@ def _make_row(topic: TopicProgress) -> dict[str, object]:
 
 def _format(rows: list[dict[str, object]]) -> str:
     return "\n".join(format_table(rows, [name for name in rows[0] if name != "problem"], get_terminal_width()))
-
-
-def _show_status(text: str) -> None:
-    if sys.stderr.isatty():
-        click.echo(f"\r\033[K{text}", nl=False, err=True)

@@ -1,9 +1,10 @@
 """The event times in a stream's backlog, which a first pass reads so that the watermark can follow the copy.
 
-Events stay in a node's memory until they are final, so a large backlog is copied roughly in time order.
+Events stay in a node's memory until they are final, so a large backlog is copied roughly in time order. The first
+pass also reads uncommitted records, so that the watermark can advance up to the events of an open transaction.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from store.errors import BatchError
@@ -39,11 +40,11 @@ class Backlog:
         if fetched.offsets.stop >= self._ends[key]:
             del self.unscanned[key]
 
-    def find_floor_ms(self, positions: Offsets, skipped_count: int = 0) -> int:
-        """Return a lower bound on the times that remain after `skipped_count` more offsets of each partition."""
-        floors_ms = (floor.at(positions[key] + skipped_count) for key, floor in self._floors.items())
+    def find_floor_ms(self, positions: Offsets) -> int:
+        """Return a lower bound on the times that remain in these partitions."""
+        floors_ms = (self._floors[key].at(offset) for key, offset in positions.items() if key in self._floors)
         return min(floors_ms, default=TIMESTAMP_MS_MAX)
 
-    def choose_partitions(self, positions: Offsets) -> list[TopicPartition]:
-        horizon_ms = self.find_floor_ms(positions, TURN_OFFSETS)
-        return [key for key, floor in self._floors.items() if floor.at(positions[key]) <= horizon_ms]
+    def choose_partitions(self, positions: Offsets, blocked: Collection[TopicPartition]) -> list[TopicPartition]:
+        horizon_ms = self.find_floor_ms({key: at + TURN_OFFSETS for key, at in positions.items() if key not in blocked})
+        return [key for key, at in positions.items() if self.unscanned or self.find_floor_ms({key: at}) <= horizon_ms]

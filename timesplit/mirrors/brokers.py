@@ -6,8 +6,9 @@ Unlike `KafkaCluster`, this never retries, so a broker that is down delays only 
 import time
 from collections import Counter
 from collections.abc import Generator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
+from threading import Thread
 from typing import Final
 
 from gateway.wire.errors import WireError
@@ -20,7 +21,7 @@ from ..clients.connection import (
     LIST_OFFSETS,
     METADATA,
     ClientApi,
-    NodeConnection,
+    ClientConnection,
     RequestT,
     ResponseT,
 )
@@ -31,7 +32,8 @@ from ..clients.listener_selection import Servers
 from ..errors import LoginError, TimesplitError
 
 FETCH_BY_ID: Final = replace(FETCH, version=13)
-BACKOFF_S_MAX: Final = 30.0
+TIMEOUT_S: Final = 8.0
+PROBE_S: Final = 1.0
 USE_MIRROR_MAKER: Final = "Use MirrorMaker, as the migration guide describes."
 
 
@@ -54,10 +56,12 @@ class SourceBrokers:
         self.failure_counts = Counter[Address]()
         self._connector = Connector(servers, "timesplit-mirror", "ssl.truststore.location in --source-config")
         self._bootstrap = [parse_address(one) for one in servers.addresses]
-        self._connections: dict[Address, NodeConnection] = {}
+        self._connections: dict[Address, ClientConnection] = {}
         self._backoffs: dict[Address, tuple[float, str]] = {}
+        self._hung: set[Address] = set()
 
     def close(self) -> None:
+        self._hung.clear()
         while self._connections:
             self._connections.popitem()[1].close()
 
@@ -73,14 +77,16 @@ class SourceBrokers:
         self, api: ClientApi[RequestT, ResponseT], requests: Mapping[Address, RequestT]
     ) -> dict[Address, ResponseT | str]:
         """Send all requests, and then return each broker's response, or the reason why it has none."""
-        self._backoffs = {address: one for address, one in self._backoffs.items() if one[0] > time.monotonic()}
-        responses: dict[Address, ResponseT] = {}
+        now_s, responses = time.monotonic(), dict[Address, ResponseT]()
+        self._backoffs = {at: one for at, one in self._backoffs.items() if at in self._hung or one[0] > now_s}
         for address in requests.keys() - self._backoffs.keys():
             with self._record_failure(address):
                 (self._connections.get(address) or self._connect(address)).send(api, requests[address])
         for address in requests.keys() - self._backoffs.keys():
             with self._record_failure(address):
-                responses[address] = self._connections[address].receive(api)
+                response = responses[address] = self._connections[address].receive(api)
+                # A broker that enforces a quota reads no request for the time that it names (KIP-219).
+                self._connections[address].set_timeout(TIMEOUT_S + getattr(response, "throttle_time_ms", 0) / 1_000)
         return {one: responses[one] if one in responses else self._backoffs[one][1] for one in requests}
 
     @contextmanager
@@ -97,10 +103,22 @@ class SourceBrokers:
             self.failure_counts[address] += 1
             # A broker that times out must leave most of the time to the others.
             now_s, reason = time.monotonic(), f"Cannot use the broker {address[0]}:{address[1]}: {end_sentence(error)}"
-            self._backoffs[address] = now_s + min(3 * (now_s - started_s), BACKOFF_S_MAX), reason
+            self._backoffs[address] = now_s + 3 * min(now_s - started_s, TIMEOUT_S), reason
+            if now_s - started_s >= PROBE_S:
+                self._hung.add(address)
+                Thread(target=self._probe, args=(address,), daemon=True).start()
 
-    def _connect(self, address: Address) -> NodeConnection:
-        connection = self._connections[address] = self._connector.open(address)
+    def _probe(self, address: Address) -> None:
+        """Wait in the background until a broker responds again, or leaves the cluster."""
+        while address in self._hung and address in self.addresses.values():
+            with suppress(OSError, WireError, LoginError), closing(self._connector.open(address, TIMEOUT_S)) as probe:
+                probe.call(API_VERSIONS, ApiVersionsRequest())
+                break
+            time.sleep(PROBE_S)
+        self._hung.discard(address)
+
+    def _connect(self, address: Address) -> ClientConnection:
+        connection = self._connections[address] = self._connector.open(address, TIMEOUT_S)
         broker = f"The broker {address[0]}:{address[1]}"
         newest = {one.api_key: one.max_version for one in connection.call(API_VERSIONS, ApiVersionsRequest()).api_keys}
         if any(newest.get(api.key, -1) < api.version for api in (FETCH, LIST_OFFSETS)):

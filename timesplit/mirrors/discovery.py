@@ -25,6 +25,7 @@ class TopicDiscovery:
 
     def __init__(self, source: Source, target: MirrorTarget, pattern: re.Pattern[str], losses: LossPolicy) -> None:
         self.topics: dict[str, TopicProgress] = {}
+        self.creates_topics = True
         self._source = source
         self._target = target
         self._pattern = pattern
@@ -75,6 +76,8 @@ class TopicDiscovery:
             topic.is_promoted, topic.is_checked, self.topics[name] = is_promoted, False, topic
             if target is not None and (source is not None or name not in described.delays):
                 topic.problem = find_conflict(self._cluster_id, source, target) or topic.problem
+            elif target is None and not self.creates_topics:
+                topic.problem = "It was never mirrored. Copy it with `timesplit mirror run`, or narrow --topics."
             if source is not None and not topic.problem:
                 topic.source_id = source.topic_id
         found = take_results(self.topics, described)

@@ -3,7 +3,6 @@
 An offset is lowered only while its group has members at the source. Otherwise the group may have moved here already.
 """
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -12,20 +11,24 @@ from gateway.wire.messages.list_groups import ListGroupsRequest
 from gateway.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 
 from ..clients.connection import LIST_GROUPS, OFFSET_FETCH
-from ..clients.kafka import CodedKafkaError, Commit, KafkaCluster, TopicPartition
+from ..clients.kafka import CodedKafkaError, Commit, KafkaCluster
+from .backlog import Offsets
 from .brokers import SourceUnavailableError
 from .source import Source
 
 OFFSET_FETCH_MANY: Final = replace(OFFSET_FETCH, version=8)
+OFFSET_DIFFERS: Final = "Its offset in"
 _REASONS: Final = {
     ErrorCode.UNKNOWN_MEMBER_ID: "It has members here, so its offsets were not copied.",
     ErrorCode.GROUP_AUTHORIZATION_FAILED: "This cluster denies access. Add an ACL for Read on the group.",
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "This cluster denies access. Add an ACL for Read on the group's topics.",
 }
 
 
-def copy_groups(source: Source, target: KafkaCluster, ends: Mapping[TopicPartition, int]) -> dict[str, str]:
+def copy_groups(source: Source, target: KafkaCluster, ends: Offsets, copied: dict[str, object]) -> dict[str, str]:
     """Copy the offsets in these partitions, up to their copied ends, and return why each group still differs.
 
+    `copied` remembers the groups that were equal, which are skipped until they change at the source.
     If a coordinator is unavailable, this copies the other groups and then raises SourceUnavailableError.
     """
     partitions = [one for topic in source.fetch_metadata(["__consumer_offsets"]).topics for one in topic.partitions]
@@ -54,31 +57,26 @@ def copy_groups(source: Source, target: KafkaCluster, ends: Mapping[TopicPartiti
                 reasons[name] = "The source denies access. Add an ACL there for Describe on the group."
             elif code and code is not ErrorCode.GROUP_ID_NOT_FOUND:
                 failures.append(f"{code.name} for group {name!r}.")
-            elif commits:
+            elif commits and copied.get(name) != commits:
                 reasons[name] = _copy_group(target, name, commits, ends, states[name])
+                copied[name] = None if reasons[name] else commits
     if failures:
         raise SourceUnavailableError(f"Cannot read all consumer groups of the source: {failures[0]}")
     return {name: reason for name, reason in reasons.items() if reason}
 
 
-def _copy_group(
-    target: KafkaCluster, group: str, commits: list[Commit], ends: Mapping[TopicPartition, int], state: str
-) -> str:
-    changes, reason = list[Commit](), ""
+def _copy_group(target: KafkaCluster, group: str, commits: list[Commit], ends: Offsets, state: str) -> str:
+    changes, reason, is_active = list[Commit](), "", state not in {"Empty", "Dead"}
     try:
         current = {one[:2]: one for one in target.fetch_commits(group)}
         for one in commits:
             here, capped = current.get(one[:2]), one._replace(offset=min(one.offset, ends[one[:2]]))
             # The cap alone lowers nothing, because another mirror may have copied more.
-            if (
-                here is None
-                or here.offset <= capped.offset
-                or (here.offset > one.offset and state not in {"Empty", "Dead"})
-            ):
+            if here is None or here.offset <= capped.offset or (here.offset > one.offset and is_active):
                 changes += [capped] if capped != here else []
                 here = capped
             if here.offset != one.offset:
-                reason = f"Its offset in {one.topic}-{one.partition} is {here.offset} here, and {one.offset} in Kafka."
+                reason = f"{OFFSET_DIFFERS} {one.topic}-{one.partition} is {here.offset} here, {one.offset} in Kafka."
         code = target.commit(group, changes) if changes else ErrorCode.NONE
     except CodedKafkaError as error:
         code = error.code

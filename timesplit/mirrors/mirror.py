@@ -10,6 +10,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from typing import Final, Protocol
 
+from gateway.wire.error_codes import ErrorCode
+
 from ..clients import retry
 from ..clients.errors import KafkaError, RetriesExhaustedError, end_sentence
 from ..clients.kafka import TopicPartition
@@ -20,7 +22,7 @@ from .backlog import Offsets
 from .brokers import SourceUnavailableError
 from .comparison import TailComparer
 from .discovery import TopicDiscovery
-from .groups import copy_groups
+from .groups import OFFSET_DIFFERS, copy_groups
 from .progress import Sample, TopicProgress, take_results
 from .risks import LossPolicy, stop_diverged
 from .source import Source
@@ -31,6 +33,8 @@ from .transfer import BUSY_S, LANES_MAX, RecordTransfer
 ROUND_S: Final = 0.6
 DISCOVERY_S: Final = 5.0
 GROUPS_S: Final = 5.0
+# Unchanged groups are compared again after this time, because their offsets here may have been deleted.
+ALL_GROUPS_S: Final = 120.0
 # A catch-up waits this long for the transactions that are open at its ends.
 TRANSACTION_WAIT_S: Final = 5.0
 _OUTAGES: Final = (RetriableError, SourceUnavailableError, RetriesExhaustedError)
@@ -44,27 +48,21 @@ class MirrorObserver(Protocol):
 class Mirror(ExitStack):
     """A context manager that owns the connections and threads. It fails at once if a cluster is unreachable."""
 
-    def __init__(
-        self,
-        servers: Servers,
-        client: NodeClient,
-        pattern: re.Pattern[str],
-        observer: MirrorObserver,
-        *,
-        accepts_loss: bool = False,
-    ) -> None:
+    def __init__(self, servers: Servers, client: NodeClient, names: re.Pattern[str], observer: MirrorObserver) -> None:
         super().__init__()
-        cluster, losses = client.request_object("GET", "/cluster"), LossPolicy(accepts_loss, observer.warn)
+        cluster, self.losses = client.request_object("GET", "/cluster"), LossPolicy(observer.warn)
         with ExitStack() as stack:
             self._source, self._group_source = (stack.enter_context(Source(servers)) for _ in range(2))
             kafka, self._group_kafka = (stack.enter_context(open_kafka(client, cluster)) for _ in range(2))
             self._threads = stack.enter_context(ThreadPoolExecutor(LANES_MAX + 1))
             self._target = MirrorTarget(client)
-            self._discovery = TopicDiscovery(self._source, self._target, pattern, losses)
+            self._discovery = TopicDiscovery(self._source, self._target, names, self.losses)
             self._group_source.check()
+            if (acls := self._source.probe_acls()) is ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+                observer.warn("The source may hide consumer groups. Add an ACL there for Describe on the cluster.")
             # A cluster that rejects this request has ACLs.
             with suppress(ClientError):
-                if not client.request_object("GET", "/acls")["acls"] and self._source.has_acls():
+                if acls is not ErrorCode.SECURITY_DISABLED and not client.request_object("GET", "/acls")["acls"]:
                     observer.warn(
                         "The source has ACLs and this cluster has none, so everyone who can connect can read the"
                         " copies. ACLs are not copied. Create them with `timesplit acls add`."
@@ -73,35 +71,38 @@ class Mirror(ExitStack):
         self.topics: Mapping[str, TopicProgress] = self._discovery.topics
         self._observer = observer
         self._comparer = TailComparer(self._source, client, kafka)
-        self._transfer = RecordTransfer(self._source, self._target, self.topics, losses, self._threads)
+        self._transfer = RecordTransfer(self._source, self._target, self.topics, self.losses, self._threads)
         self._next_round_s = self._next_discovery_s = 0.0
 
     def follow(self) -> None:
         """Copy until the process is interrupted. Stopped topics are checked again, so that a remedy takes effect."""
         groups: Future[dict[str, str]] | None = None
-        next_groups_s = 0.0
+        next_groups_s, copied, scope = 0.0, dict[str, object](), None
         while True:
             self._run_round(retries_stopped=True)
             if groups is not None and groups.done():
                 try:
-                    # The other differences are normal while consumers run.
-                    for group, reason in (one for one in groups.result().items() if " ACL " in one[1]):
+                    # Different offsets are normal while consumers run.
+                    for group, reason in (one for one in groups.result().items() if OFFSET_DIFFERS not in one[1]):
                         self._observer.warn(f"The offsets of group {group!r} are not copied. {reason}")
                 except _OUTAGES as error:
                     self._observer.warn(f"Some group offsets are not copied yet: {error}")
                 groups, next_groups_s = None, time.monotonic() + GROUPS_S
             if groups is None and time.monotonic() >= next_groups_s:
-                groups = self._threads.submit(self._copy_groups, self._list_positions())
+                before, scope = scope, (next_groups_s // ALL_GROUPS_S, [one.target_id for one in self.topics.values()])
+                copied = copied if scope == before else {}
+                groups = self._threads.submit(self._copy_groups, self._list_positions(), copied)
 
-    def catch_up(self, *, is_last: bool = False) -> None:
+    def catch_up(self, *, is_promotion: bool = False) -> None:
         """Copy up to the current ends, or up to a transaction that stays open. A topic that is stuck gets a problem."""
+        self._discovery.creates_topics = not is_promotion
         self._next_round_s = self._next_discovery_s = 0.0
         for topic in self.topics.values():
             topic.goal = topic.latest = topic.backlog = topic.caught_up_ms = None
             topic.is_checked = False
         started_s, steps = time.monotonic(), dict[str, tuple[int, float]]()
         while True:
-            outage, now_s = self._run_round(is_last=is_last), time.monotonic()
+            outage, now_s = self._run_round(is_last=not is_promotion), time.monotonic()
             may_leave_open = now_s - started_s >= TRANSACTION_WAIT_S
             pending = [one for one in self.topics.values() if not _is_finished(one, may_leave_open=may_leave_open)]
             if not pending and (self.topics or outage is None):
@@ -116,12 +117,11 @@ class Mirror(ExitStack):
 
     def copy_groups(self) -> dict[str, str]:
         """Copy the group offsets of the healthy mirrors, and return the reason for each group that still differs."""
-        ends = self._list_positions()
-        return retry.call_with_retry("copying group offsets", lambda: self._copy_groups(ends), _OUTAGES)
+        return retry.call_with_retry("copying groups", lambda: self._copy_groups(self._list_positions(), {}), _OUTAGES)
 
-    def _copy_groups(self, ends: Offsets) -> dict[str, str]:
+    def _copy_groups(self, ends: Offsets, copied: dict[str, object]) -> dict[str, str]:
         with retry.limit_retries(lambda _, waited_s: waited_s >= BUSY_S):
-            return copy_groups(self._group_source, self._group_kafka, ends) if ends else {}
+            return copy_groups(self._group_source, self._group_kafka, ends, copied) if ends else {}
 
     def _list_positions(self) -> Offsets:
         active = (one for one in self.topics.values() if one.is_active)

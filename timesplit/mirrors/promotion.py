@@ -17,14 +17,14 @@ QUIET_S: Final = 5.0
 
 def promote_verified(mirror: Mirror, target: MirrorTarget) -> dict[str, str]:
     """Promote the topics whose ends stay unchanged for `QUIET_S`. Return the reason for each group that differs."""
-    mirror.catch_up()
+    mirror.catch_up(is_promotion=True)
     before = {name: dict(one.ends) for name, one in mirror.topics.items() if one.is_active}
     if not before:
         return {}
     time.sleep(QUIET_S)
     # The groups may take long, and the check of the ends must come last.
     groups = mirror.copy_groups()
-    mirror.catch_up()
+    mirror.catch_up(is_promotion=True)
     for topic in (one for one in mirror.topics.values() if one.is_active):
         earlier = before.get(topic.name, {})
         moved = [key for key, end in topic.ends.items() if not earlier.get(key) == end == topic.positions.get(key)]

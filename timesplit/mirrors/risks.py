@@ -50,12 +50,12 @@ def stop_diverged(topic: TopicProgress, key: TopicPartition, evidence: str) -> N
     )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LossPolicy:
     """Stops a topic whose source has deleted something that was not copied, or only warns if that is accepted."""
 
-    is_accepted: bool
     warn: Callable[[str], None]
+    is_accepted: bool = False
 
     def check_starts(self, topic: TopicProgress, starts: Offsets) -> None:
         if lost := {key: range(at, starts[key]) for key, at in topic.positions.items() if at < starts.get(key, 0)}:

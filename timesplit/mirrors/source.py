@@ -7,10 +7,11 @@ and leader epoch of the last `describe`, so they never continue unnoticed in a r
 import re
 from base64 import urlsafe_b64encode
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import Path
-from typing import Final, Generic, Literal, NamedTuple, Self, TypeVar
+from typing import Final, Generic, Literal, NamedTuple, TypeVar
 
 from gateway.kafka.security_protocols import SecurityProtocol
 from gateway.wire.error_codes import ErrorCode
@@ -23,7 +24,7 @@ from store.errors import BatchError, UnsupportedMagicError
 from ..backups.packs import trim_batch
 from ..clients import kafka
 from ..clients.command_config import read_credentials
-from ..clients.connection import DESCRIBE_ACLS, DESCRIBE_CONFIGS, FETCH, LIST_OFFSETS, METADATA
+from ..clients.connection import DESCRIBE_ACLS, DESCRIBE_CONFIGS, FETCH, LIST_OFFSETS, METADATA, ResponseT
 from ..clients.credentials import NO_CREDENTIALS
 from ..clients.kafka import Address, TopicPartition
 from ..clients.listener_selection import Servers
@@ -41,11 +42,11 @@ _CORRUPT: Final = "a corrupt batch at the source. Make another replica its leade
 
 K = TypeVar("K")
 V = TypeVar("V")
+_Bound = Literal["start", "end"]
 _ByLeader = dict[Address, list[TopicPartition]]
 
 
 class SourceTopic(NamedTuple):
-    name: str
     topic_id: str
     partition_count: int
 
@@ -75,6 +76,10 @@ class Results(Generic[K, V]):
             self.delays[name] = f"The source responds with {error.name} ({error.description})."
         return not code
 
+    def keep_responses(self, outcomes: Mapping[Address, ResponseT | str], led: _ByLeader) -> dict[Address, ResponseT]:
+        self.delays |= {name: one for at, one in outcomes.items() if isinstance(one, str) for name, _ in led[at]}
+        return {leader: one for leader, one in outcomes.items() if not isinstance(one, str)}
+
 
 @dataclass(slots=True)
 class _Route:
@@ -95,29 +100,24 @@ def load_servers(addresses: str, config: Path | None) -> Servers:
     return Servers(listed, protocol, login)
 
 
-class Source:
+class Source(ExitStack):
     """A client for one thread. Its methods raise SourceError, SourceUnavailableError and LoginError."""
 
     def __init__(self, servers: Servers) -> None:
-        self.brokers = SourceBrokers(servers)
+        super().__init__()
+        self.brokers = self.enter_context(closing(SourceBrokers(servers)))
         self._routes: dict[TopicPartition, _Route] = {}
         self._fetch_count = 0
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.brokers.close()
 
     def check(self) -> str:
         """Verify that the cluster can be mirrored, and return its id."""
         self.fetch_configs([*self.describe().found][:1], ())
         return self.brokers.cluster_id
 
-    def has_acls(self) -> bool:
-        """Return whether the cluster has an authorizer, which by default denies access even without any ACL."""
+    def probe_acls(self) -> ErrorCode:
+        """Return the error of a request that needs an authorizer, and Describe on the cluster."""
         request = DescribeAclsRequest(ANY, "kafka-cluster", ANY, None, None, ANY, ANY)
-        return ErrorCode(self.brokers.call_any(DESCRIBE_ACLS, request).error_code) is not ErrorCode.SECURITY_DISABLED
+        return ErrorCode(self.brokers.call_any(DESCRIBE_ACLS, request).error_code)
 
     def fetch_metadata(self, names: Collection[str] | None) -> MetadataResponse:
         topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
@@ -140,7 +140,7 @@ class Source:
                 results.problems[name] = "It has no topic id. Raise the source's inter.broker.protocol.version to 3.0."
                 continue
             topic_id = urlsafe_b64encode(topic.topic_id).decode().rstrip("=")
-            results.found[name] = SourceTopic(name, topic_id, len(topic.partitions))
+            results.found[name] = SourceTopic(topic_id, len(topic.partitions))
             for one in topic.partitions:
                 old = before.get(key := (name, one.partition_index))
                 if old and old.topic_id == topic.topic_id and old.leader_epoch > one.leader_epoch:
@@ -169,24 +169,21 @@ class Source:
                 results.found[topic.resource_name] = values
         return results
 
-    def list_offsets(
-        self, partitions: Iterable[TopicPartition], which: Literal["start", "end", "stable"]
-    ) -> Results[TopicPartition, int]:
+    def list_offsets(self, keys: Iterable[TopicPartition], which: _Bound) -> Results[TopicPartition, int]:
         """Unlike a fetch, this never returns the outdated high watermark of a new leader (KIP-207)."""
         results, timestamp = Results[TopicPartition, int](), kafka.EARLIEST if which == "start" else kafka.LATEST
-        led = self._group_by_leader(partitions, results)
-        epochs = {leader: {key: self._routes[key].leader_epoch for key in keys} for leader, keys in led.items()}
-        requests = {one: kafka.make_list_offsets(epochs[one], timestamp, int(which == "stable")) for one in led}
-        for leader, response in self.brokers.call_each(LIST_OFFSETS, requests).items():
-            if isinstance(response, str):
-                results.delays |= {name: response for name, _ in led[leader]}
-                continue
+        led = self._group_by_leader(keys, results)
+        epochs = {leader: {key: self._routes[key].leader_epoch for key in led[leader]} for leader in led}
+        requests = {one: kafka.make_list_offsets(epochs[one], timestamp, 0) for one in led}
+        for response in results.keep_responses(self.brokers.call_each(LIST_OFFSETS, requests), led).values():
             for name, one in ((topic.name, one) for topic in response.topics for one in topic.partitions):
                 if results.accept(name, one.error_code or (one.offset < 0 and ErrorCode.OFFSET_NOT_AVAILABLE)):
                     results.found[name, one.partition_index] = one.offset
         return results
 
-    def fetch(self, positions: Mapping[TopicPartition, int], max_bytes: int) -> Results[TopicPartition, Fetched]:
+    def fetch(
+        self, positions: Mapping[TopicPartition, int], max_bytes: int, *, is_committed: bool = True
+    ) -> Results[TopicPartition, Fetched]:
         """Fetch about `max_bytes` in all, without waiting for new records."""
         results, api = Results[TopicPartition, Fetched](), self.brokers.fetch_api
         led = self._group_by_leader(positions, results)
@@ -195,22 +192,23 @@ class Source:
             # A broker fills its response in the order of the request, so the partitions take turns (KIP-74).
             keys.sort(key=lambda key: self._routes[key].last_fetch)
         requests = {leader: self._make_fetch(keys, positions, max_bytes // len(led)) for leader, keys in led.items()}
-        for leader, response in self.brokers.call_each(api, requests).items():
-            if isinstance(response, str):
-                results.delays |= {name: response for name, _ in led[leader]}
-                continue
+        for request in requests.values():
+            request.isolation_level = int(is_committed)
+        for leader, response in results.keep_responses(self.brokers.call_each(api, requests), led).items():
             parts = {
                 (topic.topic or topic.topic_id, one.partition_index): one
                 for topic in response.responses
                 for one in topic.partitions
             }
-            is_first = True
             for key in led[leader]:
                 part = parts.get((key[0] if api is FETCH else self._routes[key].topic_id, key[1]))
                 part = part or PartitionData(error_code=response.error_code or ErrorCode.THROTTLING_QUOTA_EXCEEDED)
-                if part.records or part.error_code:
-                    is_first, self._routes[key].last_fetch = False, self._fetch_count
-                if is_first and positions[key] < part.last_stable_offset:
+                part.last_stable_offset = part.last_stable_offset if is_committed else part.high_watermark
+                is_first, is_served = key == led[leader][0], part.records or part.error_code
+                if is_first or is_served:
+                    self._routes[key].last_fetch = self._fetch_count
+                # Only the first partition is sure to have room, because even an empty tiered read reserves some.
+                if is_first and not is_served and positions[key] < part.last_stable_offset:
                     self._skip(results, key, positions[key], part)
                 elif results.accept(key[0], part.error_code):
                     try:
@@ -231,7 +229,7 @@ class Source:
         for (name, topic_id), run in groupby(keys, lambda key: (key[0], self._routes[key].topic_id)):
             parts = [FetchPartition(key[1], self._routes[key].leader_epoch, offsets[key], -1, -1, share) for key in run]
             topics.append(FetchTopic(name, topic_id, parts))
-        return FetchRequest(max_wait_ms=FETCH_WAIT_MS, max_bytes=max(size, 1), isolation_level=1, topics=topics)
+        return FetchRequest(max_wait_ms=FETCH_WAIT_MS, max_bytes=max(size, 1), topics=topics)
 
     def _skip(self, into: Results[TopicPartition, Fetched], key: TopicPartition, at: int, part: PartitionData) -> None:
         """Handle a response that had room for a batch, but is empty below the partition's end.

@@ -49,8 +49,6 @@ class MirrorTarget:
         self._clock_offset_ms = found.now_ms - time.monotonic_ns() // 1_000_000
         return found.results + (self.load(items[LOADS_MAX:]) if len(items) > LOADS_MAX else [])
 
-    mark = load
-
     def read_clock_ms(self) -> int:
         """Return a lower bound on the cluster's clock, so that this machine's clock cannot make events late."""
         if not self._clock_offset_ms:

@@ -14,6 +14,7 @@ from sharding.api.mirrors import MirrorLoad, MirrorResult
 from store.records.batches import split_batches
 
 from ..clients.kafka import TopicPartition
+from .backlog import Offsets
 from .progress import BACKLOG_BYTES, TopicProgress, take_results
 from .risks import LossPolicy
 from .source import Fetched, Source
@@ -67,7 +68,7 @@ class RecordTransfer:
         """Report how far the topics are complete, from which the node derives their watermarks."""
         found = ((topic, topic.make_mark(is_last=is_last)) for topic in topics)
         if marks := [(topic, one) for topic, one in found if one and not (is_floor_only and one.floor_ms is None)]:
-            for (topic, mark), result in zip(marks, self.target.mark([one for _, one in marks]), strict=True):
+            for (topic, mark), result in zip(marks, self.target.load([one for _, one in marks]), strict=True):
                 if topic.accept(result) and mark.floor_ms is None:
                     topic.record_catch_up(mark.read_ms)
 
@@ -78,7 +79,7 @@ class RecordTransfer:
             topic.plan_backlog()
             if topic.backlog is not None:
                 positions |= {key: at for key, at in topic.backlog.unscanned.items() if key in readable}
-        found = self._fetch(positions, readable, FETCH_BYTES)
+        found = self._fetch(positions, readable, FETCH_BYTES, is_committed=False)
         for key, fetched in found.items():
             if (topic := self.topics[key[0]]).backlog is not None:
                 topic.backlog.add(key, fetched)
@@ -92,9 +93,7 @@ class RecordTransfer:
             ahead = {
                 key: lane.loads[key].end_offset if key in lane.loads else at for key, at in topic.positions.items()
             }
-            chosen = (
-                ahead if topic.backlog is None or topic.backlog.unscanned else topic.backlog.choose_partitions(ahead)
-            )
+            chosen = topic.backlog.choose_partitions(ahead, topic.open_transactions) if topic.backlog else ahead
             positions |= {key: ahead[key] for key in chosen if key in lane.keys and ahead[key] < topic.ends[key]}
         max_bytes = BACKLOG_FETCH_BYTES if any(self.topics[name].backlog for name, _ in positions) else FETCH_BYTES
         found, had_load = self._fetch(positions, lane.keys, max_bytes), bool(lane.loads)
@@ -107,14 +106,14 @@ class RecordTransfer:
                 lane.loads[key] = MirrorLoad(topic.target_id, key[1], offsets.start, offsets.stop, one.content)
         if lane.loads:
             lane.results = self.threads.submit(self.target.load, [*lane.loads.values()])
-        return had_load or bool(found)
+        return had_load or bool(found) or not lane.keys.issuperset(positions)
 
     def _fetch(
-        self, positions: Mapping[TopicPartition, int], readable: set[TopicPartition], max_bytes: int
+        self, positions: Offsets, readable: set[TopicPartition], max_bytes: int, *, is_committed: bool = True
     ) -> dict[TopicPartition, Fetched]:
         """Return the partitions that have advanced. Those that cannot in this round are removed from `readable`."""
         wanted = {key: at for key, at in positions.items() if self.topics[key[0]].is_active}
-        found = take_results(self.topics, self.source.fetch(wanted, max_bytes)) if wanted else {}
+        found = take_results(self.topics, self.source.fetch(wanted, max_bytes, is_committed=is_committed))
         is_empty = not any(one.offsets for one in found.values())
         for key, at in wanted.items():
             topic = self.topics[key[0]]

@@ -1,6 +1,7 @@
 """Copying the offsets of consumer groups into a node."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -38,17 +39,21 @@ def check_groups(kafka: FakeKafka, source: Source, target: KafkaCluster) -> None
     join = JoinGroupRequest("has members here", 60_000, 60_000, "", "static", "other", protocols)
     assert not target.connect_to_coordinator(join.group_id).call(JOIN_GROUP, join).error_code
 
-    reasons = copy_groups(source, target, ENDS)
+    copied = dict[str, object]()
+    reasons = copy_groups(source, target, ENDS, copied)
     for name, (theirs, ours, expected) in GROUPS.items():
         assert target.fetch_commits(name) == [Commit("t", 0, expected, "" if expected == ours else "note")]
         assert (name in reasons) == (expected != theirs)
     assert "members" in reasons["has members here"]
     assert "ACL" in reasons["denied"]
+    with patch.object(target, "fetch_commits", wraps=target.fetch_commits) as fetch:
+        assert copy_groups(source, target, ENDS, copied) == reasons
+    assert {one.args[0] for one in fetch.call_args_list} == reasons.keys() - {"denied"}
 
     kafka.commit("new", "t", 0, 6)
     kafka.down.add(1 - kafka.find_coordinator("new"))
     with pytest.raises(SourceUnavailableError):
-        copy_groups(source, target, ENDS)
+        copy_groups(source, target, ENDS, copied)
     assert target.fetch_commits("new") == [Commit("t", 0, 6, "")]
 
 

@@ -17,6 +17,8 @@ from tests.support.backup_nodes import backup_nodes
 from tests.support.fake_kafka import FakeKafka
 from tests.support.polling import wait_until
 from timesplit.cli import program
+from timesplit.clients.failover import FailoverClient
+from timesplit.clients.node_address import NodeTarget
 from timesplit.clients.node_client import RetriableError
 from timesplit.errors import TimesplitError
 from timesplit.mirrors.mirror import Mirror
@@ -45,9 +47,10 @@ class Follower:
         self.stop = threading.Event()
         self.problems = {}
         self.promoted = set()
+        self.warnings = set()
 
     def warn(self, message):
-        pass
+        self.warnings.add(message)
 
     def show_progress(self, topics):
         self.problems |= {one.name: one.problem for one in topics if one.problem}
@@ -96,10 +99,11 @@ class Pair:
         await self.assert_equal(name)
 
     @asynccontextmanager
-    async def follow(self):
+    async def follow(self, node_id=1):
         def run():
             servers = load_servers(self.kafka.address, None)
-            with suppress(InterruptedError), Mirror(servers, self.nodes.client(), re.compile(".*"), follower) as mirror:
+            client = FailoverClient(NodeTarget(self.nodes.addresses[node_id][1]))
+            with suppress(InterruptedError), Mirror(servers, client, re.compile(".*"), follower) as mirror:
                 mirror.follow()
 
         follower = Follower()
@@ -253,7 +257,7 @@ async def test_two_mirrors_with_lost_responses_and_outages_copy_each_record_once
 
     def lose_response(self, items):
         results = load(self, items)
-        if any(one.content for one in items) and (calls.append(None) or len(calls) % 3 == 0):
+        if any(getattr(one, "content", None) for one in items) and (calls.append(None) or len(calls) % 3 == 0):
             raise RetriableError("The response was lost.")
         return results
 
@@ -276,11 +280,53 @@ async def test_two_mirrors_with_lost_responses_and_outages_copy_each_record_once
             assert first.problems == second.problems == {}
 
 
-async def test_the_watermark_follows_a_backlog_and_makes_no_event_late(tmp_path):
-    mark, floors_ms = MirrorTarget.mark, set()
+async def test_the_mirror_outlives_its_node(tmp_path):
+    async with clusters(tmp_path, "orders", size=3) as (pair, kafka), pair.follow(3) as follower:
+        await pair.until_copied("orders")
+        await pair.nodes.stop(3)
+        kafka.append("orders", 0, events(range(3)))
+        kafka.move("orders", 0, 1)
+        kafka.commit("billing", "orders", 0, 12)
+        await pair.until_copied("orders")
+        await pair.nodes.kafka(lambda target: wait_until(lambda: target.fetch_commits("billing")))
+        assert not follower.problems
+
+
+async def test_the_documented_acls_suffice_and_a_missing_one_stops_only_its_topic(tmp_path):
+    needed = ("create", "alter", "alter_configs", "read", "write", "delete")
+    rules = [("topic", name, one) for name in ("orders", *needed) for one in needed if one != name]
+    rules += [("group", "billing", "read"), ("cluster", "kafka-cluster", "describe")]
+    acls = [{"principal": "User:*", "resource_type": kind, "name": name, "operation": one} for kind, name, one in rules]
+    async with clusters(tmp_path, "orders", "hidden", *needed) as (pair, kafka):
+        await pair.nodes.http("PUT", "/users/admin", {"password": "secret"})
+        await pair.nodes.http("POST", "/acls", {"acls": [*acls, acls[-1] | {"principal": "admin", "operation": "all"}]})
+        kafka.denied.add("kafka-cluster")
+        for group in ("billing", "forbidden"):
+            kafka.commit(group, "orders", 0, 5)
+        await pair.once()
+        assert "Describe on the cluster" in pair.result.stderr
+        async with pair.follow() as follower:
+            await pair.nodes.until(lambda: any("forbidden" in one for one in follower.warnings))
+            await pair.nodes.http("DELETE", "/topics/orders")
+            await pair.until_copied("orders")
+            await pair.nodes.kafka(lambda target: wait_until(lambda: target.fetch_commits("billing")))
+        assert {*await pair.mirror("promote")} == {"hidden", *needed}
+
+
+async def test_a_topic_that_was_never_mirrored_is_not_promoted(tmp_path):
+    async with clusters(tmp_path, "orders", "other") as (pair, _):
+        await pair.once(topics="orders")
+        assert "`timesplit mirror run`" in (await pair.mirror("promote"))["other"]
+        assert [one["name"] for one in (await pair.nodes.http("GET", "/topics"))["topics"]] == ["orders"]
+        assert await pair.once() == await pair.mirror("promote") == {}
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+async def test_the_watermark_follows_a_backlog_and_makes_no_event_late(tmp_path, is_open):
+    mark, floors_ms = MirrorTarget.load, set()
 
     def record(self, marks):
-        floors_ms.update(one.floor_ms for one in marks)
+        floors_ms.update(getattr(one, "floor_ms", None) for one in marks)
         return mark(self, marks)
 
     async with clusters(tmp_path) as (pair, kafka):
@@ -290,14 +336,20 @@ async def test_the_watermark_follows_a_backlog_and_makes_no_event_late(tmp_path)
             for first in range(0, 600, 20 * step):
                 kafka.append("clicks", index, events(range(first, min(600, first + 20 * step), step), 60_000))
         kafka.append("clicks", 1, events([400], 60_000))
+        kafka.append("clicks", 2, events(range(450, 480), 60_000), producer_id=1 if is_open else None)
         with (
-            patch.object(MirrorTarget, "mark", record),
+            patch.object(MirrorTarget, "load", record),
             patch("timesplit.mirrors.progress.BACKLOG_OFFSETS", 100),
             patch("timesplit.mirrors.backlog.TURN_OFFSETS", 10),
             patch("timesplit.mirrors.transfer.BACKLOG_FETCH_BYTES", 1_000),
         ):
             assert await pair.once() == {}
         assert len(floors_ms) > 10
+        if is_open:
+            await pair.until_final("clicks", T0 + 440 * 60_000)
+            await pair.assert_equal("clicks")
+            kafka.end_transaction("clicks", 2, 1, commit=True)
+            await pair.once()
         await pair.until_final("clicks", T0 + 598 * 60_000)
         await pair.assert_equal("clicks")
 

@@ -10,6 +10,7 @@ import pytest
 from store.encoding.compression import Compression
 from store.records.batches import locate_records, split_batches
 from tests.support.fake_kafka import FakeKafka
+from tests.support.polling import wait_until
 from timesplit.clients import kafka as client
 from timesplit.errors import SettingsError
 from timesplit.mirrors.brokers import SourceError, SourceUnavailableError
@@ -58,7 +59,8 @@ def test_fetches_of_any_size_return_exactly_the_committed_records(
     for _, index in keys:
         write_history(kafka, index, rng)
     assert source.check() == kafka.cluster_id
-    positions, ends = source.list_offsets(keys, "start").found, source.list_offsets(keys, "stable").found
+    positions = source.list_offsets(keys, "start").found
+    ends = {key: kafka.topics["t"].logs[key[1]].stable_end for key in keys}
     found = {key: list[object]() for key in keys}
     for _ in range(300):
         behind = {key: at for key, at in positions.items() if at < ends[key]}
@@ -178,10 +180,24 @@ def test_a_source_that_closes_the_first_connection_suggests_the_protocol(kafka: 
         source.check()
 
 
-def test_an_authorizer_is_detected(kafka: FakeKafka, source: Source) -> None:
-    assert not source.has_acls()
-    kafka.has_acls = True
-    assert source.has_acls()
+def test_a_slow_tiered_read_neither_skips_nor_starves_a_compacted_topic(kafka: FakeKafka, source: Source) -> None:
+    kafka.topics["a"].configs["remote.storage.enable"] = "true"
+    kafka.topics["b"].configs["cleanup.policy"] = "compact"
+    source.check()
+    assert not source.fetch({A: 0, B: 0}, 9_999).found[B].offsets
+    assert source.fetch({A: 0, B: 0}, 9_999).found[B].content
+
+
+def test_a_hung_broker_is_awaited_only_once(kafka: FakeKafka, source: Source, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("timesplit.mirrors.brokers.TIMEOUT_S", 0.2)
+    monkeypatch.setattr("timesplit.mirrors.brokers.PROBE_S", 0.01)
+    kafka.move(*B, 1)
+    source.check()
+    kafka.hung.add(0)
+    wait_until(lambda: [*source.fetch({A: 0, B: 0}, 9_999).found] == [B] and kafka.request_counts["ignored"] > 5)
+    assert source.brokers.failure_counts["127.0.0.1", kafka.ports[0]] == 1
+    kafka.hung.clear()
+    wait_until(lambda: source.fetch({A: 0}, 9_999).found)
 
 
 def test_settings_come_from_a_fixed_list_with_the_time_limit_of_kafka_3(kafka: FakeKafka, source: Source) -> None:
