@@ -2,14 +2,14 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import ClassVar, Final
+from typing import ClassVar, Final, cast
 
 import orjson
 
 from ..errors import TimesplitError
 from .http_api import API, HttpClient, ProblemError
 from .node_address import NodeTarget
-from .node_client import NodeClient, RetriableError, get_rows
+from .node_client import NodeClient, RetriableError, Row, get_rows
 
 PROBE_TIMEOUT_S: Final = 3.0
 
@@ -21,8 +21,8 @@ class FailoverClient(NodeClient):
 
     def __init__(self, address: NodeTarget) -> None:
         super().__init__(address)
-        self._first_url, self._cluster = self._client.url, dict[str, object](nodes=[])
-        self._cluster |= self.request_object("GET", "/cluster")
+        self._first_url: str = self._client.url
+        self._cluster = cast("Row", super().request("GET", "/cluster"))
 
     def request(self, method: str, path: str, *, query: Mapping[str, str] | None = None, body: object = None) -> object:
         used, nodes = self._client.url, get_rows(self._cluster, "nodes")

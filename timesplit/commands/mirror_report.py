@@ -63,7 +63,8 @@ class MirrorReport:
     def _show_problems(self, topics: Collection[TopicProgress]) -> None:
         for topic in topics:
             if topic.problem and topic.name not in self._stopped:
-                click.secho(f"Topic {topic.name} is stopped. {topic.problem}", err=True, fg="red")
+                state = "needs attention" if topic.is_promoted else "is stopped"
+                click.secho(f"Topic {topic.name} {state}. {topic.problem}", err=True, fg="red")
         self._stopped = {one.name for one in topics if one.problem}
 
 

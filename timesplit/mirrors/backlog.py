@@ -43,8 +43,8 @@ class Backlog:
     def find_floor_ms(self, positions: Offsets) -> int:
         """Return a lower bound on the times that remain in these partitions."""
         floors_ms = (self._floors[key].at(offset) for key, offset in positions.items() if key in self._floors)
-        return min(floors_ms, default=TIMESTAMP_MS_MAX)
+        return TIMESTAMP_MS_MIN if self.unscanned else min(floors_ms, default=TIMESTAMP_MS_MAX)
 
     def choose_partitions(self, positions: Offsets, blocked: Collection[TopicPartition]) -> list[TopicPartition]:
         horizon_ms = self.find_floor_ms({key: at + TURN_OFFSETS for key, at in positions.items() if key not in blocked})
-        return [key for key, at in positions.items() if self.unscanned or self.find_floor_ms({key: at}) <= horizon_ms]
+        return [key for key, at in positions.items() if self.find_floor_ms({key: at}) <= horizon_ms]

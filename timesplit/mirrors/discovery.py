@@ -101,7 +101,7 @@ class TopicDiscovery:
         assert target.mirror is not None
         record, now_ms = target.mirror.source, self._target.read_clock_ms()
         if topic.is_promoted:
-            check_promoted(topic, record.promoted_ends, topic.ends)
+            check_promoted(topic, record.promoted_ends if record.topic_id == topic.source_id else ())
             return []
         # A retention that was raised since the last copy brings no tombstone back.
         compacted = [one for one in (settings, record.settings) if "compact" in one.get("cleanup.policy", "")]

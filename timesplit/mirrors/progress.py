@@ -100,7 +100,7 @@ class TopicProgress:
         for sample in filter(None, (self.latest, self.goal)):
             if self.has_reached(sample):
                 return MirrorMark(self.target_id, sample.read_ms, is_last=is_last)
-        if self.backlog is None or self.backlog.unscanned:
+        if self.backlog is None or (self.backlog.unscanned and self.delay):
             return None
         return MirrorMark(self.target_id, self.goal.read_ms, self.backlog.find_floor_ms(self.positions))
 

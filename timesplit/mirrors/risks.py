@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from ..clients.kafka import TopicPartition
 from .backlog import Offsets
@@ -9,33 +10,33 @@ from .progress import TopicProgress
 from .source import SourceTopic
 from .target import TargetTopic
 
-
-def suggest_new_copy(name: str) -> str:
-    return f"To discard the records here and copy the topic again, run `timesplit topics delete {name}`."
+_NEW_COPY: Final = "To discard the records here and copy the topic again, run `timesplit topics delete {}`."
+_FORCE: Final = "To keep it and make it writable, run `timesplit mirror promote --force --topics {} KAFKA`."
 
 
 def find_conflict(cluster_id: str, source: SourceTopic | None, target: TargetTopic) -> str:
     """Return why a topic here cannot follow the source's topic of the same name, or an empty string."""
     if target.mirror is None:
         cause = "A topic of this name exists here, and is not a mirror."
-    elif (record := target.mirror.source).cluster_id != cluster_id:
+    elif (record := target.mirror.source).promoted_ms is not None:
+        return "" if record.cluster_id == cluster_id else "It was promoted from another Kafka cluster. Narrow --topics."
+    elif record.cluster_id != cluster_id:
         cause = f"The topic here was copied from the Kafka cluster {record.cluster_id}, not from {cluster_id}."
-    elif source is None and record.promoted_ms is None:
+    elif source is None:
         return (
             "The source no longer lists this topic: it was deleted, or the login has lost its ACLs. The copy is kept."
-            " Make it writable with `timesplit mirror promote --force`, or remove it with"
-            f" `timesplit topics delete {target.name}`."
+            f" {_FORCE.format(target.name)} To remove it, run `timesplit topics delete {target.name}`."
         )
-    elif source is not None and source.topic_id != record.topic_id:
+    elif source.topic_id != record.topic_id:
         cause = f"The topic was deleted and recreated at the source: its id {record.topic_id} is now {source.topic_id}."
     else:
         return ""
-    return f"{cause} To keep it as it is, leave it out of --topics. {suggest_new_copy(target.name)}"
+    return f"{cause} To keep it as it is, leave it out of --topics. {_NEW_COPY.format(target.name)}"
 
 
-def check_promoted(topic: TopicProgress, promoted_ends: Sequence[int], ends: Offsets) -> None:
-    recorded = dict(enumerate(promoted_ends))
-    if added := {key: range(first, end) for key, end in ends.items() if end > (first := recorded.get(key[1], 0))}:
+def check_promoted(topic: TopicProgress, promoted_ends: Sequence[int]) -> None:
+    known = dict(enumerate(promoted_ends))
+    if added := {key: range(first, end) for key, end in topic.ends.items() if end > (first := known.get(key[1], 0))}:
         topic.problem = (
             f"The topic was promoted, but the source has newer records, which are not copied: {_list_ranges(added)}."
             " Move the producer that still writes there, and send these records again."
@@ -45,8 +46,8 @@ def check_promoted(topic: TopicProgress, promoted_ends: Sequence[int], ends: Off
 def stop_diverged(topic: TopicProgress, key: TopicPartition, evidence: str) -> None:
     topic.is_diverged = True
     topic.problem = (
-        f"Partition {key[1]} has diverged: {evidence}. The source was truncated, as by an unclean leader election. To"
-        f" keep the records here, use `timesplit mirror promote --force`. {suggest_new_copy(topic.name)}"
+        f"Partition {key[1]} has diverged: {evidence}. The source was truncated, as by an unclean leader election."
+        f" {_FORCE.format(topic.name)} {_NEW_COPY.format(topic.name)}"
     )
 
 
@@ -76,8 +77,7 @@ class LossPolicy:
             self.warn(f"Topic {topic.name}: {loss}")
         else:
             topic.problem = (
-                f"{loss} To continue without them, use `timesplit mirror run --accept-loss`."
-                f" {suggest_new_copy(topic.name)}"
+                f"{loss} To continue without them, run the mirror with --accept-loss. {_NEW_COPY.format(topic.name)}"
             )
 
 

@@ -387,6 +387,11 @@ async def test_only_quiet_topics_are_promoted_and_a_forgotten_producer_is_report
 
         kafka.append("quiet", 0, events([1]))
         assert "offsets 12 to 12" in (await pair.once())["quiet"]
+        kafka.create("quiet")
+        assert await pair.once(topics="quiet") == {}
+        kafka.append("quiet", 0, events([1]))
+        assert "offsets 0 to 0" in (await pair.once())["quiet"]
+        assert "delete" not in pair.result.stderr
         kafka.down |= {0, 1}
         assert await pair.mirror("promote", "--force") == {}
         await pair.command("insert", "open", '{"n": 1}')
