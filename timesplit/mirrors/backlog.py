@@ -4,7 +4,7 @@ Events stay in a node's memory until they are final, so a large backlog is copie
 pass also reads uncommitted records, so that the watermark can advance up to the events of an open transaction.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from typing import Final
 
 from store.errors import BatchError
@@ -13,12 +13,10 @@ from store.records.batches import split_batches, time_bounds
 
 from ..clients.kafka import TopicPartition
 from ..copies.time_floor import TimeFloor
-from .source import Fetched
+from .source import Fetched, Offsets
 
 # Partitions are copied together if their times are within this many offsets of the earliest one.
 TURN_OFFSETS: Final = 20_000
-
-Offsets = Mapping[TopicPartition, int]
 
 
 class Backlog:

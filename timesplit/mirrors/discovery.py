@@ -8,11 +8,10 @@ from sharding.api.mirrors import MirrorLoad
 
 from ..clients.kafka import TopicPartition
 from ..clients.node_client import ClientError, RetriableError
-from .backlog import Offsets
 from .progress import TopicProgress, take_results
 from .risks import LossPolicy, check_promoted, find_conflict
 from .settings import fetch_settings
-from .source import Source, SourceTopic
+from .source import Offsets, Source, SourceTopic
 from .target import MirrorTarget, TargetTopic
 
 # A first copy may take this much longer than delete.retention.ms, which can be 0. Kafka removes a tombstone in the

@@ -12,9 +12,8 @@ from gateway.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRe
 
 from ..clients.connection import LIST_GROUPS, OFFSET_FETCH
 from ..clients.kafka import CodedKafkaError, Commit, KafkaCluster
-from .backlog import Offsets
 from .brokers import SourceUnavailableError
-from .source import Source
+from .source import Offsets, Source
 
 OFFSET_FETCH_MANY: Final = replace(OFFSET_FETCH, version=8)
 OFFSET_DIFFERS: Final = "Its offset in"

@@ -18,14 +18,13 @@ from ..clients.kafka import TopicPartition
 from ..clients.kafka_tunnel import open_kafka
 from ..clients.listener_selection import Servers
 from ..clients.node_client import ClientError, NodeClient, RetriableError
-from .backlog import Offsets
 from .brokers import SourceUnavailableError
 from .comparison import TailComparer
 from .discovery import TopicDiscovery
 from .groups import OFFSET_DIFFERS, copy_groups
 from .progress import Sample, TopicProgress, take_results
 from .risks import LossPolicy, stop_diverged
-from .source import Source
+from .source import Offsets, Source
 from .target import MirrorTarget
 from .transfer import BUSY_S, LANES_MAX, RecordTransfer
 

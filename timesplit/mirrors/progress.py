@@ -8,8 +8,8 @@ from uuid import UUID
 from sharding.api.mirrors import MirrorMark, MirrorResult
 
 from ..clients.kafka import TopicPartition
-from .backlog import Backlog, Offsets
-from .source import Results
+from .backlog import Backlog
+from .source import Offsets, Results
 
 # A stream has a backlog if it lags by this many offsets, or has loaded this much without catching up.
 BACKLOG_OFFSETS: Final = 200_000

@@ -5,9 +5,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ..clients.kafka import TopicPartition
-from .backlog import Offsets
 from .progress import TopicProgress
-from .source import SourceTopic
+from .source import Offsets, SourceTopic
 from .target import TargetTopic
 
 _NEW_COPY: Final = "To discard the records here and copy the topic again, run `timesplit topics delete {}`."

@@ -42,6 +42,7 @@ _CORRUPT: Final = "a corrupt batch at the source. Make another replica its leade
 
 K = TypeVar("K")
 V = TypeVar("V")
+Offsets = Mapping[TopicPartition, int]
 _Bound = Literal["start", "end"]
 _ByLeader = dict[Address, list[TopicPartition]]
 
@@ -181,19 +182,15 @@ class Source(ExitStack):
                     results.found[name, one.partition_index] = one.offset
         return results
 
-    def fetch(
-        self, positions: Mapping[TopicPartition, int], max_bytes: int, *, is_committed: bool = True
-    ) -> Results[TopicPartition, Fetched]:
+    def fetch(self, offsets: Offsets, max_bytes: int, *, is_committed: bool = True) -> Results[TopicPartition, Fetched]:
         """Fetch about `max_bytes` in all, without waiting for new records."""
         results, api = Results[TopicPartition, Fetched](), self.brokers.fetch_api
-        led = self._group_by_leader(positions, results)
+        led = self._group_by_leader(offsets, results)
         self._fetch_count += 1
         for keys in led.values():
             # A broker fills its response in the order of the request, so the partitions take turns (KIP-74).
             keys.sort(key=lambda key: self._routes[key].last_fetch)
-        requests = {leader: self._make_fetch(keys, positions, max_bytes // len(led)) for leader, keys in led.items()}
-        for request in requests.values():
-            request.isolation_level = int(is_committed)
+        requests = {at: self._make_fetch(led[at], offsets, max_bytes // len(led), int(is_committed)) for at in led}
         for leader, response in results.keep_responses(self.brokers.call_each(api, requests), led).items():
             parts = {
                 (topic.topic or topic.topic_id, one.partition_index): one
@@ -208,14 +205,14 @@ class Source(ExitStack):
                 if is_first or is_served:
                     self._routes[key].last_fetch = self._fetch_count
                 # Only the first partition is sure to have room, because even an empty tiered read reserves some.
-                if is_first and not is_served and positions[key] < part.last_stable_offset:
-                    self._skip(results, key, positions[key], part)
+                if is_first and not is_served and offsets[key] < part.last_stable_offset:
+                    self._skip(results, key, offsets[key], part)
                 elif results.accept(key[0], part.error_code):
                     try:
-                        results.found[key] = _select_committed(part, positions[key])
+                        results.found[key] = _select_committed(part, offsets[key])
                     except BatchError as error:
                         fault = _OLD_FORMAT if isinstance(error, UnsupportedMagicError) else _CORRUPT
-                        results.problems[key[0]] = f"Partition {key[1]} has, from offset {positions[key]} on, {fault}"
+                        results.problems[key[0]] = f"Partition {key[1]} has, from offset {offsets[key]} on, {fault}"
         if api is FETCH and results.found:
             # Kafka 3.0 fetches by name, so the ids are compared afterwards.
             ids = {one.topic_id for one in self.fetch_metadata({name for name, _ in results.found}).topics}
@@ -224,12 +221,12 @@ class Source(ExitStack):
                 results.accept(key[0], ErrorCode.UNKNOWN_TOPIC_ID)
         return results
 
-    def _make_fetch(self, keys: list[TopicPartition], offsets: Mapping[TopicPartition, int], size: int) -> FetchRequest:
+    def _make_fetch(self, keys: list[TopicPartition], offsets: Offsets, size: int, level: int) -> FetchRequest:
         share, topics = max(size // len(keys), PARTITION_BYTES_MIN), list[FetchTopic]()
         for (name, topic_id), run in groupby(keys, lambda key: (key[0], self._routes[key].topic_id)):
             parts = [FetchPartition(key[1], self._routes[key].leader_epoch, offsets[key], -1, -1, share) for key in run]
             topics.append(FetchTopic(name, topic_id, parts))
-        return FetchRequest(max_wait_ms=FETCH_WAIT_MS, max_bytes=max(size, 1), topics=topics)
+        return FetchRequest(max_wait_ms=FETCH_WAIT_MS, max_bytes=max(size, 1), isolation_level=level, topics=topics)
 
     def _skip(self, into: Results[TopicPartition, Fetched], key: TopicPartition, at: int, part: PartitionData) -> None:
         """Handle a response that had room for a batch, but is empty below the partition's end.

@@ -14,10 +14,9 @@ from sharding.api.mirrors import MirrorLoad, MirrorResult
 from store.records.batches import split_batches
 
 from ..clients.kafka import TopicPartition
-from .backlog import Offsets
 from .progress import BACKLOG_BYTES, TopicProgress, take_results
 from .risks import LossPolicy
-from .source import Fetched, Source
+from .source import Fetched, Offsets, Source
 from .target import MirrorTarget
 
 FETCH_BYTES: Final = 6 << 20
