@@ -9,6 +9,7 @@ no key while the partition begins at or below its last known floor (docs/decisio
 from collections.abc import Iterable, Sequence
 from contextlib import aclosing, suppress
 from itertools import zip_longest
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -19,7 +20,7 @@ from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import NotLeaderError, OffsetNotAvailableError, ShardingError
 from sharding.services.stream_access import open_stream
-from sharding.services.watermark_reasons import explain_lookup_wait
+from sharding.services.watermark_reasons import awaits_mirror, explain_lookup_wait
 from sharding.topics.configs import is_compacted, is_restoring
 from store.errors import StoreError
 from store.inspection.fix_commands import topics_command
@@ -35,11 +36,18 @@ from .source_reader import covers_offsets, read_bounds
 
 KnownFloors = dict[str, tuple[Sequence[int], tuple[int, ...]]]
 """The end offsets at which the floors of each table were last queried, and those floors."""
+AWAITED: Final = (-1,)
+"""The floors of a table that a mirror is still filling. The first step that uses the table replaces them."""
+
+
+class LookupWaitError(OffsetNotAvailableError):
+    """A mirror has not filled a lookup table yet."""
 
 
 async def define_lookup(node: NodeApi, name: str, names: Iterable[str]) -> Lookup:
     topic = node.topics.get(name)
-    return Lookup(name, topic.topic_id.bytes, pin_names(topic, names), await _fetch_first_offsets(node, topic))
+    firsts = AWAITED if awaits_mirror(node, name) else await _fetch_first_offsets(node, topic)
+    return Lookup(name, topic.topic_id.bytes, pin_names(topic, names), firsts)
 
 
 async def carry_floors(node: NodeApi, view: Topic, definition: ViewDefinition) -> tuple[Lookup, ...]:
@@ -58,8 +66,9 @@ async def list_notices(node: NodeApi, definition: ViewDefinition) -> list[TopicW
     """Report the lookup tables whose rows can expire, or may have expired."""
     notices: list[TopicWarning] = []
     for one in definition.lookups:
-        command, parts = _format_keep_command(node, node.topics.get(one.name)), list[str]()
-        if await _has_expired(node, one.name, one.first_offsets, ()):
+        command, parts = _format_keep_command(node, topic := node.topics.get(one.name)), list[str]()
+        firsts = await _fetch_first_offsets(node, topic) if one.first_offsets == AWAITED else one.first_offsets
+        if await _has_expired(node, one.name, firsts, ()):
             parts.append(f"The lookup table {one.name!r} has lost records to retention. Produce any missing row again.")
         if command:
             parts.append(
@@ -123,10 +132,15 @@ class LookupGuard:
         """Raises: BlockedError, StaleSnapshotError, and OffsetNotAvailableError while a table is being filled."""
         node = self._node
         if reason := explain_lookup_wait(node, self._names):
-            raise OffsetNotAvailableError(reason)
+            raise LookupWaitError(reason)
         for name, floors in zip(self._names, self._floors, strict=True):
             topic = (await open_stream(node, name)).topic
-            if await _has_expired(node, name, await _fetch_first_offsets(node, topic), floors):
+            if floors == AWAITED:
+                status = topic.is_materialized and await node.materialized.fetch_status(topic.topic_id.bytes)
+                if status and status.position.is_catching_up:
+                    error = BlockedError if status.position.is_blocked else LookupWaitError
+                    raise error(f"The lookup table {name!r}, a materialized view, has not caught up with its source.")
+            elif await _has_expired(node, name, await _fetch_first_offsets(node, topic), floors):
                 command = _format_keep_command(node, topic)
                 raise BlockedError(
                     f"The lookup table {name!r} has lost keys to retention. To continue, produce the missing rows"
@@ -144,7 +158,7 @@ class LookupGuard:
         for at, name in enumerate(self._names):
             stream = await open_stream(self._node, name)
             # A mirror follows the log start of its source, whatever its retention.
-            if stream.topic.is_mirror or _format_keep_command(self._node, stream.topic):
+            if stream.topic.is_mirror or floors[at] == AWAITED or _format_keep_command(self._node, stream.topic):
                 _, ends = await read_bounds(stream)
                 if name not in known or known[name][0] != ends:
                     known[name] = ends, await _query_floors(sql, owner, name, ends)

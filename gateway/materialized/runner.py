@@ -13,13 +13,13 @@ from raft.errors import RaftError
 from sharding.api.streams import StreamApi, WatermarkDescription
 from sharding.errors import ShardingError
 from sharding.services.stream_access import open_stream
-from sharding.services.watermark_reasons import explain_lookup_wait
 from sharding.shards.watermark_rules import TickRule
 from sharding.topics.configs import is_restoring
 from store.errors import InvalidQueryError, QueryTooLargeError, StoreError
 
 from ..sql.errors import DuckDbError, SqlEndedError, SqlMissingError
 from .errors import BlockedError, StaleSnapshotError
+from .lookups import LookupWaitError
 from .step import REPAIR, Step, StepContext
 from .time_grids import find_window_end
 
@@ -56,6 +56,9 @@ class ViewRunner:
         while True:
             try:
                 await self._step_and_wait()
+            except LookupWaitError:
+                self._report("")
+                retry_s, healthy_s = STEP_INTERVAL_S, loop.time()
             except (BlockedError, SqlMissingError) as error:
                 self._report(str(error))
             except (InvalidQueryError, QueryTooLargeError) as error:
@@ -84,10 +87,6 @@ class ViewRunner:
         view = await open_stream(node, self._name)
         if view.topic.topic_id != self._topic_id:
             raise StaleSnapshotError("The materialized view was dropped.")
-        if explain_lookup_wait(node, self._context.definition.topics[1:]):
-            self._report("")
-            await asyncio.sleep(STEP_INTERVAL_S)
-            return
         step, seen = Step(self._context, view.topic, source), self._sample_changes(_find_watermark(source))
         is_behind = await step.run()
         # A step that has only reduced its budget has not shown that the error is gone.

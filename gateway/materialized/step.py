@@ -26,6 +26,7 @@ from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import TimedOutError
 from sharding.streams.as_of_tokens import AsOfToken
+from sharding.services.watermark_reasons import awaits_mirror
 from sharding.topics.configs import STEP_BYTES, STEP_BYTES_LIMIT, get_int_config
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.inspection.fault_reports import find_fault_key
@@ -132,6 +133,7 @@ class Step:
         self._firsts = self._before.partial_offsets or self._before.offsets
         self._expired_ms = self._store.get_expired_ms(self._definition.source_id)
         self._lookups = LookupGuard(context.node, context.definition, self._before)
+        self._awaits_mirror = awaits_mirror(context.node, source.topic.name)
         self._intact_ms = TIMESTAMP_MS_MIN
         self._batches: list[memoryview] = []
         self._was_light = False
@@ -202,7 +204,7 @@ class Step:
         )
 
     def _awaits_source(self, upstream: ViewPosition | None) -> bool:
-        return not self.position.has_started or (upstream is not None and upstream.is_catching_up)
+        return self._awaits_mirror or not self.position.has_started or (upstream is not None and upstream.is_catching_up)
 
     @property
     def _is_aggregated(self) -> bool:

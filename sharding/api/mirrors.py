@@ -59,7 +59,8 @@ class MirrorLoad(msgspec.Struct, frozen=True, array_like=True, tag=0):
 class MirrorMark(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """All records that the source had at `read_ms` are loaded, except for any with a timestamp from `floor_ms` on.
 
-    `is_last` means that the client exits, and so will not see the partitions become idle.
+    `is_last` means that the client exits, and so will not see the partitions become idle. The lowest `floor_ms`
+    means that it is still scanning a backlog, which counts as progress.
     """
 
     topic_id: UUID

@@ -268,6 +268,7 @@ class _CatalogSnapshot(msgspec.Struct, array_like=True, frozen=True):
     ledgers: dict[bytes, ErasureLedger] = {}
     forgotten_erasure_ms: int = 0
     caught_up_ms: dict[bytes, int] = {}
+    backlog_ms: dict[bytes, int] = {}
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -305,8 +306,9 @@ class Catalog:
         # By topic id. Those of deleted topics stay, for their backups.
         self.ledgers: dict[bytes, ErasureLedger] = {}
         self.forgotten_erasure_ms = 0
-        # By the topic id of a mirror. It changes often, and so does not count as a change.
+        # By the topic id of a mirror. They change often, and so do not count as changes.
         self.caught_up_ms: dict[bytes, int] = {}
+        self.backlog_ms: dict[bytes, int] = {}
         self.shards: dict[int, ShardRecord] = {}
         self.topics: dict[bytes, TopicRecord] = {}
         # Coordinator kind -> the shard of each slot. Empty until the slots are assigned.
@@ -719,6 +721,7 @@ class Catalog:
             self.manifests.pop(topic_id, None)
             self.holders.pop(topic_id, None)
             self.caught_up_ms.pop(topic_id, None)
+            self.backlog_ms.pop(topic_id, None)
             self.sync.remove_topic(topic_id)
             self.remote.remove_topic(topic_id)
             self._retire_ledger(topic)
@@ -978,6 +981,7 @@ class Catalog:
                 self.ledgers,
                 self.forgotten_erasure_ms,
                 self.caught_up_ms,
+                self.backlog_ms,
             )
         )
 
@@ -995,6 +999,7 @@ class Catalog:
         self.ledgers = saved.ledgers
         self.forgotten_erasure_ms = saved.forgotten_erasure_ms
         self.caught_up_ms = saved.caught_up_ms
+        self.backlog_ms = saved.backlog_ms
         self.shards = {shard.shard_id: shard for shard in saved.shards}
         self.topics = {topic.topic_id: topic for topic in saved.topics}
         self.slots = saved.slots

@@ -107,15 +107,18 @@ class ChangeMirror(StructCommand, frozen=True):
 
 
 class RecordCatchUps(StructCommand, frozen=True):
-    """Record when mirrors were last caught up, by topic id. Data format 9."""
+    """Record when mirrors were last caught up, or made progress in a backlog, by topic id. Data format 9."""
 
     TYPE: ClassVar[int] = 240
 
     times_ms: dict[bytes, int]
+    backlog_ms: dict[bytes, int] = {}
 
     def execute(self, state: "ShardState", at: CommandPosition) -> None:
         catalog = state.section(Catalog)
         catalog.caught_up_ms |= {one: time_ms for one, time_ms in self.times_ms.items() if one in catalog.topics}
+        backlogs = (catalog.backlog_ms | self.backlog_ms).items()
+        catalog.backlog_ms = {one: ms for one, ms in backlogs if one in catalog.topics and one not in self.times_ms}
 
 
 class SetConfig(StructCommand, frozen=True):

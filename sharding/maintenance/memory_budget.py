@@ -27,7 +27,7 @@ from ..streams.time_services import TimeServices
 from . import memory_rules
 from .disk_messages import format_size
 from .memory_meter import MemoryMeter, count_pending_events
-from .memory_rules import MemoryState, Relief
+from .memory_rules import MemoryState, Relief, TopicMemory
 
 ARROW_BYTES: Final = 40 << 20
 LOG_INTERVAL_S: Final = 10.0
@@ -189,12 +189,31 @@ class MemoryBudget:
             cache.resize(memory_rules.compute_cache_share(usual_bytes, self.bytes_max, self._pressure))
         if sum(cache.size_bytes for cache in self._caches) < parts["caches"] / 2:
             self._time.heap_trimmer.request()
-        expected_bytes = own_bytes + sum(one.unindexed_bytes for one in self._meter.streams.values())
-        self.relief = memory_rules.plan_relief(self._meter.list_topics(), expected_bytes, self.bytes_max, self.state)
+        held, streams = self._find_held_mirrors(), self._meter.streams
+        expected_bytes = own_bytes + sum(streams[one].unindexed_bytes for one in streams.keys() - held)
+        topics = [
+            TopicMemory(one.topic_id, offset_bytes=one.offset_bytes) if one.topic_id in held else one
+            for one in self._meter.list_topics()
+        ]
+        relief = memory_rules.plan_relief(topics, expected_bytes, self.bytes_max, self.state)
+        self.relief = relief._replace(paused=[*relief.paused, *held]) if held else relief
         self._pause()
         self._time.sealer.set_urgency(is_urgent=self.relief.is_sealing_urgent)
         self._throttle(memory_rules.compute_byte_delay_ms(expected_bytes, self.bytes_max))
         self._reject()
+
+    def _find_held_mirrors(self) -> list[bytes]:
+        """Return the mirrors whose backlogs go on without an index. Only more loads can make their events sealable."""
+        topics = self._time.topics
+        held = {
+            one.topic.topic_id: max(0, count_pending_events(one, topics) - one.live.lag) * _event_bytes(one)
+            for one in (self._list_live_topics() if self.state >= MemoryState.TIGHT else ())
+            if topics.has_backlog(one.topic) and topics.makes_runs(one.topic)
+        }
+        if sum(held.values()) <= memory_rules.HELD_SHARE_MAX * self.bytes_max:
+            return []
+        cause_bytes = memory_rules.CAUSE_FRACTION * max(held.values())
+        return [one for one, size_bytes in held.items() if size_bytes >= cause_bytes]
 
     def _pause(self) -> None:
         self._time.indexes.pause(self.relief.paused)

@@ -8,6 +8,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from store.model.events import TIMESTAMP_MS_MIN
+
 from ..api.mirrors import MirrorLoad, MirrorMark, MirrorRecord, MirrorRequest, MirrorResult, MirrorResults, MirrorState
 from ..api.topics import NewTopic, Topic, TopicAdminApi
 from ..cluster.catalog_commands import ChangeMirror, RecordCatchUps
@@ -18,6 +20,7 @@ from ..runtime.leader_calls import call_leader
 from .loader import LOAD_MIRRORS, get_mirror, make_failure
 
 CATCH_UP_INTERVAL_MS: Final = 5_000
+BACKLOG_INTERVAL_MS: Final = 10_000
 # A shard without a leader must not delay the others for long.
 RETRY_S: Final = 0.5
 
@@ -90,10 +93,16 @@ class MirrorService:
             results.update(zip(rows, found, strict=True))
 
         await asyncio.gather(*map(send, by_shard.values()))
-        marks = [one for row, one in enumerate(items) if isinstance(one, MirrorMark) and not results[row].error]
-        now_ms, stored = self._access.now_ms(), self._catalog.caught_up_ms
+        await self._record_progress([one for row, one in enumerate(items) if not results[row].error])
+        return MirrorResults([results[row] for row in range(len(items))], self._access.now_ms())
+
+    async def _record_progress(self, items: Sequence[MirrorLoad | MirrorMark]) -> None:
+        marks = [one for one in items if isinstance(one, MirrorMark)]
+        now_ms, stored, backlogs = self._access.now_ms(), self._catalog.caught_up_ms, self._catalog.backlog_ms
         times = {one.topic_id.bytes: min(one.read_ms, now_ms) for one in marks if one.floor_ms is None}
+        moved = {one.topic_id.bytes for one in items if isinstance(one, MirrorLoad) and one.end_offset > one.offset}
+        moved |= {one.topic_id.bytes for one in marks if one.floor_ms == TIMESTAMP_MS_MIN}
+        behind = {one: now_ms for one in moved if now_ms - backlogs.get(one, stored.get(one, 0)) >= BACKLOG_INTERVAL_MS}
         is_due = any(abs(time_ms - stored.get(one, 0)) >= CATCH_UP_INTERVAL_MS for one, time_ms in times.items())
-        if is_due or any(one.is_last for one in marks):
-            await self._submit(RecordCatchUps(times))
-        return MirrorResults([results[row] for row in range(len(items))], now_ms)
+        if is_due or behind or any(one.is_last for one in marks):
+            await self._submit(RecordCatchUps(times, behind))

@@ -45,10 +45,17 @@ async def explain_watermark(node: NodeApi, name: str, found: WatermarkDescriptio
 
 def explain_lookup_wait(node: NodeApi, tables: Iterable[str]) -> str | None:
     """Return why a materialized view cannot use its lookup tables yet, or None if it can."""
-    for topic in filter(None, map(node.topics.find, tables)):
-        if topic.is_mirror and (state := node.mirrors.find_state(topic)) and state.caught_up_ms is None:
-            return f"The materialized view waits until its lookup table {topic.name!r}, a mirror, has caught up once."
-    return None
+    name = next((one for one in tables if awaits_mirror(node, one)), None)
+    return name and f"The materialized view waits until the mirror that fills its lookup table {name!r} has caught up."
+
+
+def awaits_mirror(node: NodeApi, name: str) -> bool:
+    """Return whether a topic is a mirror that has never caught up, or a materialized view that depends on one."""
+    topic = node.topics.find(name)
+    view = node.materialized.list_definitions().get(name) if topic and topic.is_materialized else None
+    names = (*view.topics, *view.indirect_sources, *view.lookup_sources) if view else (name,)
+    states = (node.mirrors.find_state(one) for one in map(node.topics.find, names) if one and one.is_mirror)
+    return any(one and one.caught_up_ms is None for one in states)
 
 
 def quote_id(name: str | None) -> str:

@@ -2,10 +2,13 @@
 
 The ordinary rules apply, but their clock is the time up to which the source has been copied. An outage of the mirror
 stops that clock, and so makes no event late.
+
+Cuts need steps of 1 ms even then. The watermark enters an interval of `MARGIN_MS_MIN` only when all of it is safe, so
+any later leader may step to that interval's end without a mark. Intervals begin on the last millisecond of a window.
 """
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
@@ -13,18 +16,16 @@ from ..api.mirrors import MirrorMark
 from .source_holds import MARGIN_MS_MIN, SourceHold
 from .watermark_rules import PartitionActivity, TickRule, compute_candidate, is_idle
 
-# The part of its predecessor's margin that a new leader may spend on cuts before it gets a mark.
-INHERITED_STEPS: Final = 10
-
 
 class MirrorLimit(NamedTuple):
-    clock_ms: int
+    clock_ms: int = TIMESTAMP_MS_MIN
     candidate_ms: int = TIMESTAMP_MS_MIN
     is_idle: bool = False
 
-    def to_hold(self, rule: TickRule) -> SourceHold:
-        watermark_ms = TIMESTAMP_MS_MAX if rule.ahead_ms is None else self.clock_ms + rule.ahead_ms
-        return SourceHold("", watermark_ms, MARGIN_MS_MIN)
+    def to_hold(self, rule: TickRule, last_ms: int) -> SourceHold:
+        safe_ms = TIMESTAMP_MS_MAX if rule.ahead_ms is None else self.clock_ms + rule.ahead_ms
+        inside_ms = max(last_ms, safe_ms - (step_count := MARGIN_MS_MIN - 1))
+        return SourceHold("", inside_ms - (inside_ms + 1) % MARGIN_MS_MIN + step_count, step_count)
 
     def advance(
         self, mark: MirrorMark, activities: Sequence[PartitionActivity], rule: TickRule, idle_watermark_ms: int | None

@@ -223,7 +223,7 @@ class LocalTopic:
         self.live_index: LiveTopic | None = None
         self.prefix_cache: PrefixCache | None = None
         self.ledger_number = 0
-        self.mirror_limit: MirrorLimit | None = None
+        self.mirror_limit = MirrorLimit()
         # Set while a failed index waits to be rebuilt.
         self.is_failed = False
         # The remote shards, the holders and the uploaded splits for which `history` was last updated.
@@ -383,6 +383,9 @@ class LocalTopics:
 
     def is_remote(self, topic: StreamTopic, partition: int) -> bool:
         return topic.shards[partition] in self._remote_shards
+
+    def has_backlog(self, topic: StreamTopic) -> bool:
+        return topic.is_mirror and topic.topic_id in self._node.catalog.backlog_ms
 
     def is_spread(self, topic: StreamTopic) -> bool:
         """Return whether one of the topic's shards is remote."""

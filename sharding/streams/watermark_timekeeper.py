@@ -23,6 +23,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from uuid import UUID
 
 import anyio
 import anyio.abc
@@ -37,7 +38,7 @@ from ..errors import NotLeaderError, ShardingError, UnknownTopicIdError
 from ..shards.commands.command import Command
 from ..shards.commands.ticks import FENCE_TERMS_MIN_FORMAT, Fence
 from ..shards.commands.ticks import CommitTick as TickCommand
-from ..shards.mirror_limit import INHERITED_STEPS, MirrorLimit
+from ..shards.mirror_limit import MirrorLimit
 from ..shards.source_holds import MARGIN_MS_MIN, UNLIMITED, SourceHold, find_hold
 from ..shards.watermark_hold import EXTENSION_FACTOR
 from ..shards.watermark_rules import (
@@ -202,6 +203,8 @@ class Timekeeper:
         """Let the watermark of a mirror advance as far as the mark allows. Raises: ShardingError."""
         topic = self._topics.get(mark.topic_id.bytes)
         if not (topic.is_live or topic.makes_runs or mark.is_last):
+            if local := self._topics.find_local(topic.topic_id):
+                local.mirror_limit = MirrorLimit()  # The stored time is now later than an earlier last mark.
             return
         progress = await (self._progress.catch_up(topic.topic_id) if mark.is_last else self._progress.read(topic))
         if (local := self._topics.find_local(topic.topic_id)) is None or not progress.is_complete:
@@ -215,9 +218,7 @@ class Timekeeper:
             self.recheck(topic.topic_id)
 
     def _get_mirror_limit(self, topic: StreamTopic) -> MirrorLimit:
-        limit = MirrorLimit(self._topics.last_tick(topic).watermark_ms - (topic.rule.ahead_ms or 0) + INHERITED_STEPS)
-        if (local := self._topics.find_local(topic.topic_id)) is not None:
-            limit = local.mirror_limit = local.mirror_limit or limit
+        limit = local.mirror_limit if (local := self._topics.find_local(topic.topic_id)) else MirrorLimit()
         caught_up_ms = self._node.catalog.caught_up_ms.get(topic.topic_id, TIMESTAMP_MS_MIN)
         return limit._replace(clock_ms=max(limit.clock_ms, caught_up_ms))
 
@@ -285,8 +286,9 @@ class Timekeeper:
         seal_ms = compute_seal_watermark(progress.list_activities(now_ms), progress.topic.rule, now_ms, at_least_ms)
         if seal_ms is None:
             return None
-        if progress.topic.is_mirror:
-            limit_ms = self._get_mirror_limit(progress.topic).to_hold(progress.topic.rule).limit_ms
+        if (topic := progress.topic).is_mirror:
+            last_ms = self._topics.last_tick(topic).watermark_ms
+            limit_ms = max(last_ms, self._get_mirror_limit(topic).to_hold(topic.rule, last_ms).limit_ms)
             return min(seal_ms, limit_ms) if limit_ms > TIMESTAMP_MS_MIN else None
         lease_hold = self._progress.leases.find_hold(progress.topic)
         if (hold := _find_lowest(self._find_source_hold(progress, seal_ms, is_cut=True), lease_hold)) is None:
@@ -514,7 +516,7 @@ class Timekeeper:
                 return
             target_ms = self._choose_watermark(progress, previous, now_ms)
             if target_ms is None:
-                is_settled = (topic.is_materialized or topic.is_mirror) or (
+                is_settled = (topic.is_materialized or (topic.is_mirror and previous.number > 0)) or (
                     _is_reached(previous, partitions) and _covers(previous, partitions)
                 )
                 if topic.rule.idle_advance_ms is not None and self._progress.leases.is_waiting(topic_id):
@@ -603,8 +605,15 @@ class Timekeeper:
         return previous.watermark_ms + 1 if may_step else None
 
     def _follow_mirror(self, progress: TopicProgress, previous: Tick, requests: Sequence[TickRequest]) -> int | None:
-        limit, last_ms = self._get_mirror_limit(progress.topic), previous.watermark_ms
-        hold = limit.to_hold(progress.topic.rule)
+        topic, last_ms, now_ms = progress.topic, previous.watermark_ms, self._now_ms()
+        limit = self._get_mirror_limit(topic)
+        if not previous.number and (caught_up_ms := self._node.catalog.caught_up_ms.get(topic.topic_id)):
+            # The mirror may have stopped before the topic became a stream.
+            activities = progress.list_activities(now_ms)
+            if not self._topics.has_backlog(topic) and all(is_idle(one, topic.rule, now_ms) for one in activities):
+                mark = MirrorMark(UUID(bytes=topic.topic_id), caught_up_ms, is_last=True)
+                limit = limit.advance(mark, activities, topic.rule, None)
+        hold = limit.to_hold(topic.rule, last_ms)
         sealed = (one.seal_ms for one in requests if one.seal_ms is not None)
         if (target_ms := max((min(limit.candidate_ms, hold.limit_ms), *sealed))) > last_ms:
             return target_ms

@@ -368,3 +368,35 @@ async def test_replaced_rows_that_the_source_of_a_mirrored_table_deletes_do_not_
         await load_name(one, 2, "newer", log_start=1)
         assert await one.node.partition_reads.list_offset_ranges([(one.node.topics.get("z"), 0)]) == [(1, 3)]
         assert await look_up(one, 1) == "newer"
+
+
+async def test_a_log_start_that_moves_while_a_mirrored_table_is_awaited_does_not_block(tmp_path):
+    async with view_node(tmp_path) as one:
+        await create_mirrored_table(one)
+        await load_name(one, 1, "new", log_start=1)
+        await mark_caught_up(one)
+        assert await look_up(one, 0) == "new"
+        assert (await one.position()).lookup_floors == ((1,),)
+
+
+async def test_a_table_that_is_a_view_of_a_mirror_is_awaited_until_both_have_caught_up(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.wait(one.node.mirrors.follow("z", MirrorRequest("cluster", "id", [0], {})))
+        await one.node.topic_admin.set_topic_configs("z", schema_configs(Schema.of(ZONES)))
+        await load_name(one, 0, "old")
+        await one.define("SELECT _ts, _key, id, name FROM z", "names")
+        await one.define(NAMES.replace("z.__latest", "names.__latest"))
+        topic_id, stream = one.node.topics.get("z").topic_id, one.node.streams.get("z")
+        await one.wait(one.node.mirrors.load([MirrorMark(topic_id, one.node.now_ms(), floor_ms=START_MS)]))
+        await one.time.until(lambda: stream.watermark().watermark_ms)
+        await one.catch_up("names")
+        with pytest.raises(OffsetNotAvailableError, match="'names'"):
+            await one.catch_up()
+        await load_name(one, 1, "new")
+        one.time.clock.advance(10_000)
+        await one.wait(one.node.mirrors.load([MirrorMark(topic_id, one.node.now_ms(), is_last=True)]))
+        await one.time.until(lambda: stream.watermark().watermark_ms >= START_MS)
+        with pytest.raises(OffsetNotAvailableError, match="'names'"):
+            await one.catch_up()
+        await one.catch_up("names")
+        assert await look_up(one, 0) == "new"

@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from oscompat.memory import anonymous_bytes
+from sharding.api.mirrors import MirrorLoad, MirrorMark, MirrorRequest
 from sharding.api.topics import Topic
 from sharding.errors import OverloadedError, TimedOutError
 from sharding.maintenance.memory_budget import MemoryBudget, MemorySettings
@@ -21,7 +22,7 @@ from sharding.streams.watermark_timekeeper import TickRequest
 from store.limits.lru_cache import BytesCache
 from store.model.events import Record
 from store.model.queries import AggregateQuery
-from store.records.batches import Producer
+from store.records.batches import Producer, encode_batch
 from tests.support.fake_clock import FakeClock
 from tests.support.node_cluster import wall_ms
 from tests.support.partitions import append, read_records
@@ -327,3 +328,32 @@ async def test_a_partition_that_waits_behind_a_throttled_one_does_not_become_idl
 def make_budget(member, measure):
     settings, caches = MemorySettings(bytes_max=1_000, measure=measure), [BytesCache[int, int](1)]
     return MemoryBudget(settings, member.node.shards, member.services, caches, logger=logging.getLogger("test"))
+
+
+async def test_a_mirror_copies_a_backlog_that_an_old_event_holds_without_indexing_it(tmp_path: Path) -> None:
+    async with start_node(tmp_path) as one:
+        node, now_ms = one.node.node, one.node.clock.now_ms()
+        other = await one.node.create(partitions=1)
+        await node.mirrors.follow("m", MirrorRequest("kafka", "id", [0], dict(other.configs)))
+        topic = node.topics.get("m")
+
+        async def load(offset, count, at_ms, floor_ms):
+            records = [Record(offset + row, at_ms, None, value_of(at_ms, 0)) for row in range(count)]
+            content = memoryview(encode_batch(records, base_offset=offset))
+            mark = MirrorMark(topic.topic_id, now_ms, floor_ms, is_last=floor_ms is None)
+            found = await node.mirrors.load([MirrorLoad(topic.topic_id, 0, offset, offset + count, content), mark])
+            assert found.results[0].end_offset == offset + count
+
+        await load(0, 2_000, now_ms - 9_000, 9_000)
+        assert await one.count(topic) == 2_000
+        for step, used_bytes in enumerate((TIGHT, FULL), 1):
+            one.set_usage(used_bytes)
+            assert one.budget.relief.paused == [topic.topic_id.bytes]
+            await load(2_000 * step, 2_000, now_ms - 9_000, 9_000)
+            await append(node.partitions.get(other, 0), rows(1, now_ms), now_ms=now_ms)
+            assert await one.count(other) == step
+        await load(6_000, 1, 9_000, None)
+        await one.node.until(lambda: node.streams.get("m").watermark().watermark_ms == now_ms - 9_000)
+        one.set_usage(TIGHT)
+        assert topic.topic_id.bytes in one.budget.relief.to_seal
+        assert (await one.count(topic), node.streams.get("m").watermark().late_count) == (6_001, 0)

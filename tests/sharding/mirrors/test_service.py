@@ -4,15 +4,19 @@ import asyncio
 from random import Random
 from unittest.mock import AsyncMock
 
+import anyio
 import pytest
 
 from sharding.api.mirrors import MirrorLoad, MirrorMark, MirrorRequest
 from sharding.cluster.format_version import FormatVersion
-from sharding.errors import InvalidConfigError, InvalidRequestError, InvalidTopicError, TopicExistsError
+from sharding.errors import InvalidConfigError, InvalidRequestError, InvalidTopicError, ShardingError, TopicExistsError
+from sharding.streams.watermark_timekeeper import TickRequest
 from sharding.topics.batch_validation import check_producible
 from store.model.events import Record
 from store.records.batches import encode_batch
 from tests.support.node_cluster import node_cluster
+from tests.support.synced_nodes import synced_nodes
+from timesplit.observability.mirror_metrics import collect_mirror_metrics
 
 pytestmark = pytest.mark.virtual_time
 STREAM = {"view.enabled": "true"}
@@ -131,3 +135,62 @@ async def test_a_mirror_needs_data_format_9(monkeypatch):
         monkeypatch.setattr(FormatVersion, "wait_for_format", AsyncMock(side_effect=lambda number: number < 9))
         with pytest.raises(InvalidRequestError, match="9"):
             await follow(cluster)
+
+
+async def test_the_steps_of_any_number_of_leaders_stay_within_one_margin():
+    async with node_cluster(1) as cluster:
+        topic_id, at_ms = (await follow(cluster, settings=STREAM)).topic_id, cluster.node(1).now_ms()
+        load = make_load(topic_id, 0, 0, 1, [Record(0, at_ms, None, b"{}")])
+        await send(cluster, load, MirrorMark(topic_id, at_ms, floor_ms=at_ms))
+        first_ms = await read_watermark(cluster)
+        for _ in range(12):
+            await cluster.crash(1)
+            await cluster.start(1)
+            timekeeper = (await cluster.wait_for_leader("t")).node.time.timekeeper
+            with anyio.move_on_after(1):
+                for _ in range(20):
+                    request = TickRequest(ends=(), after_number=timekeeper.last_tick(topic_id.bytes).number)
+                    await timekeeper.request_tick(topic_id.bytes, request)
+        assert await read_watermark(cluster) in range(first_ms, at_ms - LATENESS_MS)
+
+
+@pytest.mark.parametrize("has_backlog", [False, True])
+async def test_a_stopped_mirror_that_becomes_a_stream_after_a_restart_uses_its_stored_time(has_backlog):
+    async with node_cluster(1) as cluster:
+        topic_id, at_ms = (await follow(cluster, (0, 0))).topic_id, cluster.node(1).now_ms()
+        await send(cluster, make_load(topic_id, 0, 0, 1, [Record(0, 5, None, b"{}")]), MirrorMark(topic_id, at_ms))
+        await asyncio.sleep(20)
+        await send(cluster, make_load(topic_id, 1, 0, int(has_backlog)))
+        await cluster.stop(1)
+        await cluster.start(1)
+        await cluster.node(1).topic_admin.set_topic_configs("t", STREAM)
+        assert await read_watermark(cluster, 20) == (None if has_backlog else 5)
+
+
+async def test_only_a_first_copy_that_advances_has_no_lag():
+    async with node_cluster(1) as cluster:
+        topic_id, lags_s = (await follow(cluster)).topic_id, []
+        for offset, end in (0, 1), (1, 1), (1, 2), (2, 3):
+            if offset == 2:
+                await send(cluster, MirrorMark(topic_id, cluster.node(1).now_ms()))
+            await asyncio.sleep(30)
+            await send(cluster, make_load(topic_id, 0, offset, end))
+            lags_s.append(round([*collect_mirror_metrics(cluster.node(1))][1].value))
+        assert lags_s == [0, 30, 0, 30]
+
+
+async def test_a_pause_of_a_mirror_makes_nothing_late_in_its_cloud_and_no_edge_writes_to_a_mirror():
+    async with synced_nodes(cloud_configs=STREAM | {"idle.advance.ms": "3000"}) as (edge, cloud):
+        await edge.node(1).topic_admin.delete_topic("t")
+        topic_id, at_ms = (await follow(edge, settings=STREAM)).topic_id, edge.node(1).now_ms()
+        await edge.add()
+        for offset in 0, 2:
+            load = make_load(topic_id, 0, offset, offset + 2, [Record(offset, at_ms + offset, None, b"{}")])
+            await send(edge, load, MirrorMark(topic_id, at_ms + offset))
+            await edge.drain()
+            await asyncio.sleep(30)
+        assert ((source := await cloud.source()).delivered_count, source.late_count) == (2, 0)
+        await cloud.node(1).mirrors.follow("m", MirrorRequest("kafka", "id", [0], {}))
+        await edge.create("m")
+        with pytest.raises(ShardingError, match="mirror"):
+            await edge.add("m")
