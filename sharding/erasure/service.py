@@ -299,7 +299,8 @@ class ErasureService:
         found: list[ErasureDescription] = []
         for digest, own in digests.items():
             in_sql = spilled.select_nodes(record.topic_id, digest, oldest)
-            found.append(describe(digest, empty | own, others, in_sql, is_reported=is_reported))
+            one = describe(digest, empty | own, others, in_sql, is_reported=is_reported, is_mirror=record.is_mirror)
+            found.append(one)
         return await self._add_unreached_files(record.topic_id, found) if found else []
 
     async def _add_unreached_files(self, topic_id: bytes, found: list[ErasureDescription]) -> list[ErasureDescription]:

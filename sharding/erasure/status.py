@@ -42,6 +42,7 @@ RESIDUE_TEXTS: Final[Mapping[int, str]] = {
     ResidueLocation.BUFFER: "buffered records are not committed yet",
     ResidueLocation.UNSEARCHABLE: "possibly records in temporary files or unreadable packs",
 }
+MIRROR_WAIT: Final = "which wait for the mirror's watermark (if the mirror is stopped, run or promote it)"
 STALE_DATA: Final = "files of a former replica that are not deleted yet"
 DELETED_DATA: Final = "data of deleted topics"
 SQL_ROWS: Final = "SQL statements that began before the erasure, or their spilled rows"
@@ -103,6 +104,7 @@ def describe(
     in_sql: Mapping[int, bool | None] = {},
     *,
     is_reported: bool,
+    is_mirror: bool = False,
 ) -> ErasureDescription:
     """Combine the nodes' reports on one erasure into a description.
 
@@ -125,6 +127,7 @@ def describe(
         own = entries.get(node_id, ())
         left = [
             RESIDUE_TEXTS.get(kind, "records in other locations")
+            + (f", {MIRROR_WAIT}" if is_mirror and kind == ResidueLocation.UNSEALED else "")
             for kind in sorted({kind for one in own for kind in one.left})
         ]
         left += sorted({one.remote_wait for one in own if one.remote_wait})

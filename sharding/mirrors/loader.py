@@ -6,6 +6,7 @@ As with edges, records that precede an erasure of their key are left out.
 
 import asyncio
 from collections.abc import Awaitable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 from uuid import UUID
 
@@ -91,12 +92,13 @@ class MirrorLoader:
         if await load_key_schemas(self._time.schemas, missing):
             prepared = await anyio.to_thread.run_sync(self._prepare, loads, results, missing, limiter=self._limiter)
         commits: list[tuple[int, Awaitable[object]]] = []
+        unsealed = set[bytes]()
         with shard.one_entry():
             if shard.is_clock_due(now_ms := self._access.now_ms()):
                 shard.append_clock(now_ms)
             for row, batches in prepared.items():
                 try:
-                    log_start = self._choose_log_start(load := loads[row])
+                    log_start, wanted = self._choose_log_start(load := loads[row])
                     if (chain := chains[row]) is None or count_erasures(chain) != counts[row]:
                         results[row] = make_failure(errors.OverloadedError("The partition changed during the load."))
                         continue
@@ -107,22 +109,27 @@ class MirrorLoader:
                     if log_start > chain.newest.log_start:
                         raised = RaiseLogStart(load.topic_id.bytes, load.partition, log_start)
                         commits.append((row, shard.submit(raised)))
+                    if max(log_start, chain.newest.first_offset) < wanted <= chain.newest.next_offset:
+                        unsealed.add(load.topic_id.bytes)
                 except errors.ShardingError as error:
                     results[row] = make_failure(error)
         outcomes = await asyncio.gather(*(one for _, one in commits), return_exceptions=True)
         for (row, _), outcome in zip(commits, outcomes, strict=True):
             if isinstance(outcome, Exception):
                 results[row] = make_failure(outcome)
+        for topic in filter(None, map(self._time.topics.find, unsealed)):
+            with suppress(errors.ShardingError):  # The client sends the log start again.
+                await self._time.notifier.end_split(topic, is_urgent=True)
         splits = {row: chain.newest for row, chain in chains.items() if chain}
         return {row: MirrorResult(one.committed_offset, one.log_start) for row, one in splits.items()} | results
 
-    def _choose_log_start(self, load: MirrorLoad) -> int:
-        """Follow the source unless retention was changed here, and keep unsealed records. Raises as `get_mirror`."""
+    def _choose_log_start(self, load: MirrorLoad) -> tuple[int, int]:
+        """Return the log start for now, and for when the records below it are sealed. Raises as `get_mirror`."""
         record, mirror = get_mirror(self._access.catalog.topics.get(load.topic_id.bytes))
         if not load.log_start or any(record.configs.get(at) != mirror.settings.get(at) for at in _RETENTION_SETTINGS):
-            return 0
+            return 0, 0
         sealed_end = self._time.sealed_until(record.topic_id, load.partition) if makes_runs(record.configs) else None
-        return load.log_start if sealed_end is None else min(load.log_start, sealed_end)
+        return load.log_start if sealed_end is None else min(load.log_start, sealed_end), load.log_start
 
     def _prepare(
         self, loads: Mapping[int, MirrorLoad], failures: dict[int, MirrorResult], missing: set[SchemaId]

@@ -15,7 +15,7 @@ from ..api.topics import NewTopic, Topic, TopicAdminApi
 from ..cluster.catalog_commands import ChangeMirror, RecordCatchUps
 from ..cluster.metadata_changes import MetadataChanges
 from ..cluster.shard_access import ShardAccess
-from ..errors import InvalidPartitionsError, InvalidRequestError, ShardingError, TopicExistsError
+from ..errors import InvalidConfigError, InvalidPartitionsError, InvalidRequestError, ShardingError, TopicExistsError
 from ..runtime.leader_calls import call_leader
 from .loader import LOAD_MIRRORS, get_mirror, make_failure
 
@@ -59,7 +59,13 @@ class MirrorService:
                 raise
         own = {one: record.configs.get(one) for one, text in settings.items() if record.configs.get(one) != text}
         if changes := {one: settings[one] for one, text in own.items() if text in {None, mirror.settings.get(one)}}:
-            await self._admin.set_topic_configs(name, changes, expected={one: own[one] for one in changes})
+            try:
+                await self._admin.set_topic_configs(name, changes, expected={one: own[one] for one in changes})
+            except InvalidConfigError as error:
+                raise InvalidConfigError(
+                    f"The copy cannot follow the source's new {', '.join(changes)}. {error} Undo the change in Kafka,"
+                    " or alter the copy's settings here. Compaction blocks the materialized views that read a topic."
+                ) from error
         if settings != mirror.settings:
             await self._submit(ChangeMirror(record.topic_id, replace(mirror, settings=settings)))
 

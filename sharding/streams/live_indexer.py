@@ -241,6 +241,11 @@ class LiveIndexer:
         """Return the message for a topic whose indexing is paused, or None."""
         if topic_id not in self._paused or (topic := self._topics.find(topic_id)) is None:
             return None
+        if self._topics.has_backlog(topic):
+            return (
+                f"The node has no memory to index more of the backlog of mirror {topic.name!r}, so its queries and"
+                " views wait until the oldest events are copied. Keep the mirror running, or raise memory_bytes_max."
+            )
         return (
             f"The node has no memory to index more events of stream {topic.name!r}, so its queries and views wait."
             " Events stay in memory until they are final and sealed. Lower the stream's lateness.ms, check with"

@@ -10,6 +10,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from raft.formats import CURRENT_RELEASE
+from store.model.events import Record
+from tests.sharding.mirrors.test_service import make_load
 from tests.support import traced_node
 from tests.support.disk_bytes import files_with
 from tests.support.last_release import FORMAT_7_RELEASE, LAST_FORMAT, ROOT, export_last_release, use_source
@@ -19,6 +21,9 @@ from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 from tests.support.steady_clients import PARTITIONS, Reader, Writer
 from tests.timesplit.test_rolling_upgrade import is_healthy, persisted_format, reported_format
+from timesplit.clients.node_address import NodeTarget
+from timesplit.clients.node_client import RetryingClient
+from timesplit.mirrors.target import MirrorTarget
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
 
@@ -29,7 +34,7 @@ ROWS_PER_STEP = 20
 NOT_PROVOKED = {
     *("FETCH_ENTRY", "FETCH_BATCHES", "LIST_PACKS", "FETCH_PACK", "SEAL_SPLIT", "READ_CHUNK", "CANCEL_READ"),
     *("SEARCH_UPLOADED_RUNS", "DROP_CACHED_OBJECTS", "FETCH_METRICS", "RESEND_FLUSH", "ELECT_PREFERRED"),
-    *("ABORT_TRANSACTION", "DEMAND_TICKS", "FIND_OLDEST_SQL", "READ_VIEW_STATUS"),
+    *("ABORT_TRANSACTION", "DEMAND_TICKS", "FIND_OLDEST_SQL", "READ_VIEW_STATUS", "LOAD_MIRRORS"),
     *("DROP_CACHED_SCHEMAS", "READ_TICK_COPY", "SCAN_PARTITION", "FETCH_RESTRICTIONS"),
     *("FETCH_ROSTER", "FORWARD_HTTP", "MARK_BODY_PARTS", "TAKE_BODY_PART", "PURGE_DELETED_TOPICS"),
 }
@@ -110,12 +115,15 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
                 assert {*map(reported_format, nodes.values())} == {LAST_FORMAT}
             erased = [stream.erase(nodes[1], 3)]
             stream.check()
+            kafka_topic = {"cluster_id": "kafka", "topic_id": "id", "first_offsets": [5], "settings": {}}
+            assert "data format" in call(nodes[1], "PUT", "topics/mirrored/mirror", kafka_topic).text
 
             restart(cluster, 3, ROOT)
             wait_until(
                 lambda: {*map(persisted_format, nodes.values())} == {CURRENT_RELEASE.highest},
                 what="the new format is in use",
             )
+            use_mirror(nodes[3], kafka_topic)
             stream.add_split(nodes[3])
             wait_until(
                 lambda: read_numbers(nodes[3], "copied") == read_numbers(nodes[3], "s"), what="the materialized view"
@@ -180,6 +188,13 @@ def fetch(node, method, path, body=None, **query):
     response = call(node, method, path, body, **query)
     assert response.is_success, response.text
     return response.json()
+
+
+def use_mirror(node, kafka_topic):
+    target = MirrorTarget(RetryingClient(NodeTarget(node.http)))
+    load = make_load(target.follow("mirrored", **kafka_topic).topic_id, 0, 5, 7, [Record(6, START_MS, None, b"{}")])
+    wait_until(lambda: target.load([load])[0].end_offset == 7, what="the mirror's load")
+    assert "is a mirror" in call(node, "POST", "topics/mirrored/records", {"records": [{"value": 1}]}).text
 
 
 def create_stream(node, name, replicas, **attributes):

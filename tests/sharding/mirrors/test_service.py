@@ -9,7 +9,7 @@ import pytest
 
 from sharding.api.mirrors import MirrorLoad, MirrorMark, MirrorRequest
 from sharding.cluster.format_version import FormatVersion
-from sharding.errors import InvalidConfigError, InvalidRequestError, InvalidTopicError, ShardingError, TopicExistsError
+from sharding.errors import InvalidConfigError, InvalidRequestError, InvalidTopicError, TopicExistsError
 from sharding.streams.watermark_timekeeper import TickRequest
 from sharding.topics.batch_validation import check_producible
 from store.model.events import Record
@@ -83,6 +83,10 @@ async def test_a_mirror_follows_its_source_except_where_the_user_has_changed_it(
         assert (await send(cluster, make_load(topic_id, 0, 9, 9, log_start=5)))[0].log_start == 3
         with pytest.raises(TopicExistsError, match="other"):
             await follow(cluster, source_id="other")
+        await admin.set_topic_configs("t", STREAM)
+        with pytest.raises(InvalidConfigError, match="in Kafka"):
+            await follow(cluster, settings=settings | {"cleanup.policy": "compact"})
+        await follow(cluster, settings=settings)
 
 
 async def test_only_loads_change_a_mirror_until_it_is_promoted():
@@ -139,7 +143,7 @@ async def test_a_mirror_needs_data_format_9(monkeypatch):
 
 async def test_the_steps_of_any_number_of_leaders_stay_within_one_margin():
     async with node_cluster(1) as cluster:
-        topic_id, at_ms = (await follow(cluster, settings=STREAM)).topic_id, cluster.node(1).now_ms()
+        topic_id, at_ms = (await follow(cluster, settings=STREAM)).topic_id, 1_000_000
         load = make_load(topic_id, 0, 0, 1, [Record(0, at_ms, None, b"{}")])
         await send(cluster, load, MirrorMark(topic_id, at_ms, floor_ms=at_ms))
         first_ms = await read_watermark(cluster)
@@ -151,7 +155,7 @@ async def test_the_steps_of_any_number_of_leaders_stay_within_one_margin():
                 for _ in range(20):
                     request = TickRequest(ends=(), after_number=timekeeper.last_tick(topic_id.bytes).number)
                     await timekeeper.request_tick(topic_id.bytes, request)
-        assert await read_watermark(cluster) in range(first_ms, at_ms - LATENESS_MS)
+        assert await read_watermark(cluster) == first_ms + 99 < at_ms - LATENESS_MS
 
 
 @pytest.mark.parametrize("has_backlog", [False, True])
@@ -192,5 +196,7 @@ async def test_a_pause_of_a_mirror_makes_nothing_late_in_its_cloud_and_no_edge_w
         assert ((source := await cloud.source()).delivered_count, source.late_count) == (2, 0)
         await cloud.node(1).mirrors.follow("m", MirrorRequest("kafka", "id", [0], {}))
         await edge.create("m")
-        with pytest.raises(ShardingError, match="mirror"):
-            await edge.add("m")
+        await edge.add("m")
+        await edge[1].append("m", b"{}")
+        is_delivered, status = await edge.sync.wait("m", 30)
+        assert (is_delivered, "mirror" in str(status), cloud.records("m")) == (False, True, [])
