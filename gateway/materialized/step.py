@@ -25,8 +25,8 @@ from sharding.api.streams import StreamApi
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import TimedOutError
-from sharding.streams.as_of_tokens import AsOfToken
 from sharding.services.watermark_reasons import awaits_mirror
+from sharding.streams.as_of_tokens import AsOfToken
 from sharding.topics.configs import STEP_BYTES, STEP_BYTES_LIMIT, get_int_config
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.inspection.fault_reports import find_fault_key
@@ -204,7 +204,7 @@ class Step:
         )
 
     def _awaits_source(self, upstream: ViewPosition | None) -> bool:
-        return self._awaits_mirror or not self.position.has_started or (upstream is not None and upstream.is_catching_up)
+        return self._awaits_mirror or not self.position.has_started or bool(upstream and upstream.is_catching_up)
 
     @property
     def _is_aggregated(self) -> bool:

@@ -112,7 +112,7 @@ class RecordCatchUps(StructCommand, frozen=True):
     TYPE: ClassVar[int] = 240
 
     times_ms: dict[bytes, int]
-    backlog_ms: dict[bytes, int] = {}
+    backlog_ms: dict[bytes, int]
 
     def execute(self, state: "ShardState", at: CommandPosition) -> None:
         catalog = state.section(Catalog)

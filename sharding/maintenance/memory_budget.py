@@ -27,7 +27,7 @@ from ..streams.time_services import TimeServices
 from . import memory_rules
 from .disk_messages import format_size
 from .memory_meter import MemoryMeter, count_pending_events
-from .memory_rules import MemoryState, Relief, TopicMemory
+from .memory_rules import MemoryState, Relief
 
 ARROW_BYTES: Final = 40 << 20
 LOG_INTERVAL_S: Final = 10.0
@@ -191,11 +191,7 @@ class MemoryBudget:
             self._time.heap_trimmer.request()
         held, streams = self._find_held_mirrors(), self._meter.streams
         expected_bytes = own_bytes + sum(streams[one].unindexed_bytes for one in streams.keys() - held)
-        topics = [
-            TopicMemory(one.topic_id, offset_bytes=one.offset_bytes) if one.topic_id in held else one
-            for one in self._meter.list_topics()
-        ]
-        relief = memory_rules.plan_relief(topics, expected_bytes, self.bytes_max, self.state)
+        relief = memory_rules.plan_relief(self._meter.list_topics(held), expected_bytes, self.bytes_max, self.state)
         self.relief = relief._replace(paused=[*relief.paused, *held]) if held else relief
         self._pause()
         self._time.sealer.set_urgency(is_urgent=self.relief.is_sealing_urgent)

@@ -4,7 +4,7 @@ Only topics that have changed are measured again, so idle ones cost nothing.
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from store.index.time_index import OFFSET_MAX
@@ -69,8 +69,8 @@ class MemoryMeter:
             if not size.memory.closed_bytes and not local.live.lag:
                 self._changed.discard(topic_id)
 
-    def list_topics(self) -> list[TopicMemory]:
-        topics = {topic_id: one.memory for topic_id, one in self.streams.items() if one.memory.total_bytes}
+    def list_topics(self, unindexed: Collection[bytes] = ()) -> list[TopicMemory]:
+        topics = {at: one.memory for at, one in self.streams.items() if one.memory.total_bytes and at not in unindexed}
         for topic_id, size_bytes in self.offset_bytes.items():
             topics[topic_id] = (topics.get(topic_id) or TopicMemory(topic_id))._replace(offset_bytes=size_bytes)
         return [*topics.values()]

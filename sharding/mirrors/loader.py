@@ -16,6 +16,7 @@ import numpy as np
 
 from store.decoding.schema_cache import SchemaId
 from store.errors import BatchError
+from store.model.events import TIMESTAMP_MS_MIN
 from store.records.batches import filter_batch, locate_records
 from store.records.erasure_ledger import ErasureLedger
 from store.records.tables import RecordTable
@@ -49,7 +50,7 @@ def get_mirror(record: TopicRecord | None) -> tuple[TopicRecord, MirrorRecord]:
         raise errors.UnknownTopicError("The topic does not exist here.")
     if record.mirror is None or not record.is_mirror:
         state = "has been promoted" if record.mirror else "exists here and is not a mirror"
-        raise errors.InvalidRequestError(f"Topic {record.name!r} {state}. Leave it out of --topics, or delete it here.")
+        raise errors.InvalidRequestError(f"Topic {record.name!r} {state}. Leave it out of --topics.")
     if is_restoring(record.configs):
         raise errors.InvalidRequestError(f"Topic {record.name!r} is being restored. Mirror it when that has finished.")
     return record, record.mirror
@@ -119,7 +120,7 @@ class MirrorLoader:
                 results[row] = make_failure(outcome)
         for topic in filter(None, map(self._time.topics.find, unsealed)):
             with suppress(errors.ShardingError):  # The client sends the log start again.
-                await self._time.notifier.end_split(topic, is_urgent=True)
+                await self._time.notifier.end_split(topic, TIMESTAMP_MS_MIN, is_urgent=True)
         splits = {row: chain.newest for row, chain in chains.items() if chain}
         return {row: MirrorResult(one.committed_offset, one.log_start) for row, one in splits.items()} | results
 

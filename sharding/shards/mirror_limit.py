@@ -2,9 +2,6 @@
 
 The ordinary rules apply, but their clock is the time up to which the source has been copied. An outage of the mirror
 stops that clock, and so makes no event late.
-
-Cuts need steps of 1 ms even then. The watermark enters an interval of `MARGIN_MS_MIN` only when all of it is safe, so
-any later leader may step to that interval's end without a mark. Intervals begin on the last millisecond of a window.
 """
 
 from collections.abc import Sequence
@@ -23,6 +20,7 @@ class MirrorLimit(NamedTuple):
     is_idle: bool = False
 
     def to_hold(self, rule: TickRule, last_ms: int) -> SourceHold:
+        """Hold at the end of the last interval that is safe as a whole, or entered already (docs/decisions/0124)."""
         safe_ms = TIMESTAMP_MS_MAX if rule.ahead_ms is None else self.clock_ms + rule.ahead_ms
         inside_ms = max(last_ms, safe_ms - (step_count := MARGIN_MS_MIN - 1))
         return SourceHold("", inside_ms - (inside_ms + 1) % MARGIN_MS_MIN + step_count, step_count)

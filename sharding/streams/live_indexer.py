@@ -241,14 +241,10 @@ class LiveIndexer:
         """Return the message for a topic whose indexing is paused, or None."""
         if topic_id not in self._paused or (topic := self._topics.find(topic_id)) is None:
             return None
-        if self._topics.has_backlog(topic):
-            return (
-                f"The node has no memory to index more of the backlog of mirror {topic.name!r}, so its queries and"
-                " views wait until the oldest events are copied. Keep the mirror running, or raise memory_bytes_max."
-            )
+        remedy = "Let its mirror catch up" if self._topics.has_backlog(topic) else "Lower the stream's lateness.ms"
         return (
             f"The node has no memory to index more events of stream {topic.name!r}, so its queries and views wait."
-            " Events stay in memory until they are final and sealed. Lower the stream's lateness.ms, check with"
+            f" Events stay in memory until they are final and sealed. {remedy}, check with"
             " `timesplit watermark` what holds it back, or raise memory_bytes_max."
         )
 

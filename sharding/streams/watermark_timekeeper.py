@@ -202,9 +202,7 @@ class Timekeeper:
     async def on_mirror_mark(self, mark: MirrorMark) -> None:
         """Let the watermark of a mirror advance as far as the mark allows. Raises: ShardingError."""
         topic = self._topics.get(mark.topic_id.bytes)
-        if not (topic.is_live or topic.makes_runs or mark.is_last):
-            if local := self._topics.find_local(topic.topic_id):
-                local.mirror_limit = MirrorLimit()  # The stored time is now later than an earlier last mark.
+        if not (topic.is_live or topic.makes_runs):
             return
         progress = await (self._progress.catch_up(topic.topic_id) if mark.is_last else self._progress.read(topic))
         if (local := self._topics.find_local(topic.topic_id)) is None or not progress.is_complete:

@@ -112,7 +112,7 @@ ACL = Acl(
 OBJECT = RemoteObject("key", 9, "0" * 64)
 CATALOG_SAMPLES: list[StructCommand] = [
     ChangeMirror(bytes(16), MirrorRecord("kafka", "id", {"retention.ms": "1"}, 2, 3, (4,))),
-    RecordCatchUps({bytes(16): 5}),
+    RecordCatchUps({bytes(16): 5}, {}),
     RegisterNode(NodeRecord(1, b"d", "host", "127.0.0.1", 9092, 8080, None, 2)),
     CreateShard(ShardRecord(1, 1, (1,))),
     CreateTopic(TopicRecord(TOPIC_ID, "t", 1, {"split.ms": "1000"}, 5, (1, 2))),
