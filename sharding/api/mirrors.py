@@ -9,6 +9,7 @@ import msgspec
 from .topics import Topic
 
 MIRROR_MIN_FORMAT: Final = 9
+MIRROR_BEHIND_MS: Final = 15_000
 LOADS_MAX: Final = 10_000
 
 Offset = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]

@@ -296,11 +296,10 @@ class ErasureService:
                 f"partitions responds (nodes {', '.join(map(str, silent))}). Check `timesplit cluster`."
             )
         empty = {node_id: report and report[:0] for node_id, report in reports.items()}
-        found: list[ErasureDescription] = []
+        found, is_mirror = list[ErasureDescription](), record.is_mirror
         for digest, own in digests.items():
             in_sql = spilled.select_nodes(record.topic_id, digest, oldest)
-            one = describe(digest, empty | own, others, in_sql, is_reported=is_reported, is_mirror=record.is_mirror)
-            found.append(one)
+            found += [describe(digest, empty | own, others, in_sql, is_reported=is_reported, is_mirror=is_mirror)]
         return await self._add_unreached_files(record.topic_id, found) if found else []
 
     async def _add_unreached_files(self, topic_id: bytes, found: list[ErasureDescription]) -> list[ErasureDescription]:

@@ -206,10 +206,9 @@ class MemoryBudget:
             for one in (self._list_live_topics() if self.state >= MemoryState.TIGHT else ())
             if topics.has_backlog(one.topic) and topics.makes_runs(one.topic)
         }
-        if sum(held.values()) <= memory_rules.HELD_SHARE_MAX * self.bytes_max:
-            return []
-        cause_bytes = memory_rules.CAUSE_FRACTION * max(held.values())
-        return [one for one, size_bytes in held.items() if size_bytes >= cause_bytes]
+        is_short = sum(held.values()) > memory_rules.HELD_SHARE_MAX * self.bytes_max
+        cause_bytes = memory_rules.CAUSE_FRACTION * max(held.values(), default=0)
+        return [one for one, size_bytes in held.items() if is_short and size_bytes >= cause_bytes]
 
     def _pause(self) -> None:
         self._time.indexes.pause(self.relief.paused)

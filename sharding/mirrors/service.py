@@ -99,16 +99,14 @@ class MirrorService:
             results.update(zip(rows, found, strict=True))
 
         await asyncio.gather(*map(send, by_shard.values()))
-        await self._record_progress([one for row, one in enumerate(items) if not results[row].error])
-        return MirrorResults([results[row] for row in range(len(items))], self._access.now_ms())
-
-    async def _record_progress(self, items: Sequence[MirrorLoad | MirrorMark]) -> None:
-        marks = [one for one in items if isinstance(one, MirrorMark)]
+        applied = [one for row, one in enumerate(items) if not results[row].error]
+        marks = [one for one in applied if isinstance(one, MirrorMark)]
         now_ms, stored, backlogs = self._access.now_ms(), self._catalog.caught_up_ms, self._catalog.backlog_ms
         times = {one.topic_id.bytes: min(one.read_ms, now_ms) for one in marks if one.floor_ms is None}
-        moved = {one.topic_id.bytes for one in items if isinstance(one, MirrorLoad) and one.end_offset > one.offset}
+        moved = {one.topic_id.bytes for one in applied if isinstance(one, MirrorLoad) and one.end_offset > one.offset}
         moved |= {one.topic_id.bytes for one in marks if one.floor_ms == TIMESTAMP_MS_MIN}
         behind = {one: now_ms for one in moved if now_ms - backlogs.get(one, stored.get(one, 0)) >= BACKLOG_INTERVAL_MS}
         is_due = any(abs(time_ms - stored.get(one, 0)) >= CATCH_UP_INTERVAL_MS for one, time_ms in times.items())
         if is_due or behind or any(one.is_last for one in marks):
             await self._submit(RecordCatchUps(times, behind))
+        return MirrorResults([results[row] for row in range(len(items))], now_ms)

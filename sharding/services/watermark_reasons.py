@@ -11,6 +11,7 @@ from store.inspection.fix_commands import topics_command
 from store.model.events import TIMESTAMP_MS_MAX
 from store.model.timestamps import format_timestamp_ms
 
+from ..api.mirrors import MIRROR_BEHIND_MS
 from ..api.node import NodeApi
 from ..api.streams import PartitionEnd, StreamApi, WatermarkDescription
 from ..api.topics import Topic
@@ -20,7 +21,6 @@ from ..topics.configs import has_events, is_compacted, is_restoring
 
 TIMEOUT_S: Final = 2.0
 IDLE_ADVANCE_MS_MIN: Final = 60_000
-MIRROR_BEHIND_MS: Final = 15_000
 
 
 async def explain_watermark(node: NodeApi, name: str, found: WatermarkDescription | None = None) -> str:

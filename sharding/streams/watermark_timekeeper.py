@@ -32,7 +32,7 @@ from msgspec.structs import replace
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.ticks import Tick
 
-from ..api.mirrors import MirrorMark
+from ..api.mirrors import MIRROR_BEHIND_MS, MirrorMark
 from ..api.streams import RecoveryHold
 from ..errors import NotLeaderError, ShardingError, UnknownTopicIdError
 from ..shards.commands.command import Command
@@ -202,7 +202,9 @@ class Timekeeper:
     async def on_mirror_mark(self, mark: MirrorMark) -> None:
         """Let the watermark of a mirror advance as far as the mark allows. Raises: ShardingError."""
         topic = self._topics.get(mark.topic_id.bytes)
-        if not (topic.is_live or topic.makes_runs):
+        if not (topic.is_live or topic.makes_runs or mark.is_last):
+            if local := self._topics.find_local(topic.topic_id):
+                local.mirror_limit = MirrorLimit()  # The stored time supersedes an earlier last mark.
             return
         progress = await (self._progress.catch_up(topic.topic_id) if mark.is_last else self._progress.read(topic))
         if (local := self._topics.find_local(topic.topic_id)) is None or not progress.is_complete:
@@ -604,13 +606,11 @@ class Timekeeper:
 
     def _follow_mirror(self, progress: TopicProgress, previous: Tick, requests: Sequence[TickRequest]) -> int | None:
         topic, last_ms, now_ms = progress.topic, previous.watermark_ms, self._now_ms()
-        limit = self._get_mirror_limit(topic)
-        if not previous.number and (caught_up_ms := self._node.catalog.caught_up_ms.get(topic.topic_id)):
-            # The mirror may have stopped before the topic became a stream.
-            activities = progress.list_activities(now_ms)
-            if not self._topics.has_backlog(topic) and all(is_idle(one, topic.rule, now_ms) for one in activities):
-                mark = MirrorMark(UUID(bytes=topic.topic_id), caught_up_ms, is_last=True)
-                limit = limit.advance(mark, activities, topic.rule, None)
+        limit, caught_up_ms = self._get_mirror_limit(topic), self._node.catalog.caught_up_ms.get(topic.topic_id, now_ms)
+        is_stopped = now_ms - caught_up_ms >= MIRROR_BEHIND_MS and not self._topics.has_backlog(topic)
+        if is_stopped and not (previous.number or limit.is_idle):  # The topic may have become a stream since.
+            mark = MirrorMark(UUID(bytes=topic.topic_id), caught_up_ms, is_last=True)
+            limit = limit.advance(mark, progress.list_activities(now_ms), topic.rule, None)
         hold = limit.to_hold(topic.rule, last_ms)
         sealed = (one.seal_ms for one in requests if one.seal_ms is not None)
         if (target_ms := max((min(limit.candidate_ms, hold.limit_ms), *sealed))) > last_ms:
