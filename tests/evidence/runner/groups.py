@@ -131,6 +131,13 @@ EVIDENCE = (
         "seaweedfs",
         is_serial=True,
     ),
+    Group(
+        "mirror-kills",
+        "Kills of brokers, nodes and mirrors during a move from Apache Kafka",
+        "evidence/test_killed_mirror.py",
+        "kafka",
+        is_serial=True,
+    ),
     Group("soak", "Three aged nodes under load and leader kills", "evidence/test_soak.py", is_serial=True),
 )
 
