@@ -70,8 +70,9 @@ class MirrorReport:
 
 def _make_row(topic: TopicProgress) -> dict[str, object]:
     states = {
-        "stopped": topic.problem,
+        "promoted, needs attention": topic.is_promoted and topic.problem,
         "promoted": topic.is_promoted,
+        "stopped": topic.problem,
         "waiting": topic.delay,
         "open transaction": topic.open_transactions,
         "scanning": topic.backlog and topic.backlog.unscanned,

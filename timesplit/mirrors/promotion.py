@@ -8,6 +8,7 @@ from sharding.api.mirrors import MirrorLoad
 
 from ..clients.node_client import ClientError, RetriableError
 from ..clients.retry import call_with_retry
+from ..errors import TimesplitError
 from .mirror import Mirror
 from .progress import TopicProgress
 from .target import MirrorTarget
@@ -44,18 +45,26 @@ def promote_verified(mirror: Mirror, target: MirrorTarget) -> dict[str, str]:
 
 
 def promote_by_force(target: MirrorTarget, pattern: re.Pattern[str]) -> list[TopicProgress]:
-    """Promote the matching mirrors with the records that they have."""
-    topics: list[TopicProgress] = []
-    for name, found in sorted(target.list_topics().items()):
-        if found.mirror is None or not pattern.fullmatch(name):
-            continue
-        topics.append(topic := TopicProgress(name, is_promoted=found.mirror.source.promoted_ms is not None))
-        if not topic.is_promoted:
-            results = target.load([MirrorLoad(found.topic_id, index, 0, 0) for index in range(found.partitions)])
-            topic.positions = {(name, index): one.end_offset for index, one in enumerate(results)}
-            topic.problem = next((one.error for one in results if one.error), "")
-            if not topic.problem:
-                _promote(target, topic)
+    """Promote the matching mirrors with the records that they have. Raises if their source clusters differ."""
+    listed, topics, by_cluster = target.list_topics(), list[TopicProgress](), dict[str, list[str]]()
+    for name, found in sorted(listed.items()):
+        if found.mirror is not None and pattern.fullmatch(name):
+            topics.append(topic := TopicProgress(name, is_promoted=found.mirror.source.promoted_ms is not None))
+            if not topic.is_promoted:
+                by_cluster.setdefault(found.mirror.source.cluster_id, []).append(name)
+    if len(by_cluster) > 1:
+        choices = (f"--topics '{'|'.join(map(re.escape, names))}' for {one}" for one, names in by_cluster.items())
+        raise TimesplitError(
+            f"Nothing was promoted, because the mirrors come from {len(by_cluster)} Kafka clusters, and --force does"
+            f" not check which one the address belongs to. Use {', or '.join(choices)}."
+        )
+    for topic in (one for one in topics if not one.is_promoted):
+        found = listed[topic.name]
+        results = target.load([MirrorLoad(found.topic_id, index, 0, 0) for index in range(found.partitions)])
+        topic.positions = {(topic.name, index): one.end_offset for index, one in enumerate(results)}
+        topic.problem = next((one.error for one in results if one.error), "")
+        if not topic.problem:
+            _promote(target, topic)
     return topics
 
 

@@ -94,6 +94,11 @@ def load_servers(addresses: str, config: Path | None) -> Servers:
     """Combine comma-separated addresses with the login in a properties file. Raises SettingsError."""
     login = NO_CREDENTIALS if config is None else read_credentials(config)
     protocol, listed = SecurityProtocol(login.protocol or "PLAINTEXT"), [one.strip() for one in addresses.split(",")]
+    # Java ignores a listener name. Like librdkafka, this never ignores one that promises more security than is set.
+    for named in (one for one in SecurityProtocol if re.search(rf"(?i)(^|,)\s*{one}://", addresses)):
+        if named.has_tls > protocol.has_tls or named.has_sasl > protocol.has_sasl:
+            raise SettingsError(f"The prefix {named}:// needs security.protocol={named} in --source-config.")
+    listed = [re.sub(r"^(?!https?:)[\w.-]+://", "", one) for one in listed]
     if not all(re.fullmatch(r"[^/\s]+:[0-9]{1,5}", one) and kafka.parse_address(one)[1] < 1 << 16 for one in listed):
         raise SettingsError(f"The source must be HOST:PORT, or several of them with commas, not {addresses!r}.")
     if protocol.has_sasl and not login.user:

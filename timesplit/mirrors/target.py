@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Mapping, Sequence
+from http import HTTPStatus
 from uuid import UUID
 
 import msgspec
@@ -9,7 +10,7 @@ import msgspec
 from sharding.api.mirrors import LOADS_MAX, MirrorLoad, MirrorMark, MirrorResult, MirrorResults, MirrorState
 from sharding.topics.configs import has_events, is_compacted
 
-from ..clients.node_client import NodeClient, fetch_current_topics, make_path
+from ..clients.node_client import ClientError, NodeClient, fetch_current_topics, make_path
 
 
 class TargetTopic(msgspec.Struct, frozen=True):
@@ -45,7 +46,15 @@ class MirrorTarget:
 
     def load(self, items: Sequence[MirrorLoad | MirrorMark]) -> list[MirrorResult]:
         body = msgspec.msgpack.encode(items[:LOADS_MAX])
-        found = msgspec.convert(self._client.request("POST", "/mirrors/loads", body=body), MirrorResults)
+        try:
+            found = msgspec.convert(self._client.request("POST", "/mirrors/loads", body=body), MirrorResults)
+        except ClientError as error:
+            if getattr(error.__cause__, "status", None) != HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+                raise
+            # Each broker returns its first batch whole, even if that exceeds the limit of the fetch (KIP-74).
+            if half := len(items) // 2:
+                return self.load(items[:half]) + self.load(items[half:])
+            return [MirrorResult(error=f"{error} Raise the nodes' http_body_budget_bytes to at least {len(body)}.")]
         self._clock_offset_ms = found.now_ms - time.monotonic_ns() // 1_000_000
         return found.results + (self.load(items[LOADS_MAX:]) if len(items) > LOADS_MAX else [])
 

@@ -73,7 +73,8 @@ class Pair:
         """Return the problems by topic."""
         self.result = await self.command("mirror", verb, self.kafka.address, "--topics", topics, "--json", *flags)
         self.rows = {one["topic"]: one for one in json.loads(self.result.stdout)["topics"]}
-        problems = {name: one["problem"] for name, one in self.rows.items() if one["state"] == "stopped"}
+        failed = {"stopped", "promoted, needs attention"}
+        problems = {name: one["problem"] for name, one in self.rows.items() if one["state"] in failed}
         assert self.result.return_value == bool(problems)
         assert all(f"Topic {name} " in self.result.stderr for name in problems)
         return problems
@@ -387,6 +388,7 @@ async def test_only_quiet_topics_are_promoted_and_a_forgotten_producer_is_report
 
         kafka.append("quiet", 0, events([1]))
         assert "offsets 12 to 12" in (await pair.once())["quiet"]
+        assert pair.rows["quiet"]["state"].startswith("promoted")
         kafka.create("quiet")
         assert await pair.once(topics="quiet") == {}
         kafka.append("quiet", 0, events([1]))
@@ -395,6 +397,18 @@ async def test_only_quiet_topics_are_promoted_and_a_forgotten_producer_is_report
         kafka.down |= {0, 1}
         assert await pair.mirror("promote", "--force") == {}
         await pair.command("insert", "open", '{"n": 1}')
+
+
+async def test_force_promotes_the_mirrors_of_one_source_cluster_at_a_time(tmp_path):
+    async with clusters(tmp_path, "a.b", "a-b", "c") as (pair, kafka):
+        await pair.once(topics=r"a\.b|c")
+        kafka.cluster_id = "second"
+        await pair.once(topics="a-b")
+        with pytest.raises(TimesplitError, match="second") as raised:
+            await pair.mirror("promote", "--force")
+        assert await pair.mirror("promote", "--force", topics=re.findall("'(.+?)'", str(raised.value))[1]) == {}
+        assert [name for name in kafka.topics if pair.nodes.node(1).topics.get(name).is_mirror] == ["a-b"]
+        assert await pair.mirror("promote", "--force") == {}
 
 
 async def test_the_command_shows_lag_and_ends_cleanly_on_sigterm(tmp_path):

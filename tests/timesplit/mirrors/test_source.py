@@ -212,6 +212,15 @@ def test_malformed_addresses_are_rejected(addresses: str) -> None:
         load_servers(addresses, None)
 
 
+def test_listener_names_are_ignored_unless_they_promise_more_security(tmp_path: Path) -> None:
+    assert load_servers("PLAINTEXT://a:1, MY_SSL://[::1]:2,b:3", None).addresses == ["a:1", "[::1]:2", "b:3"]
+    (path := tmp_path / "source.properties").write_text("security.protocol=SSL")
+    assert load_servers("ssl://a:1,PLAINTEXT://b:2", path).addresses == ["a:1", "b:2"]
+    for name, config in ("ssl", None), ("SASL_SSL", path):
+        with pytest.raises(SettingsError, match=f"protocol={name.upper()}"):
+            load_servers(f"a:1, {name}://b:2", config)
+
+
 def test_sasl_needs_a_user(tmp_path: Path) -> None:
     (path := tmp_path / "source.properties").write_text("security.protocol=SASL_SSL")
     with pytest.raises(SettingsError, match=r"sasl\.username"):
