@@ -13,7 +13,7 @@
 # make shake                 Run the changed test files ten times with random pauses and a slow replica, to expose races.
 # make shake BASE=HEAD~3     Do so for the files that changed since this commit. ONLY=PATHS runs those once, or TIMES times.
 # make study                 Measure cost curves and inserts into build/study/ (20 minutes). Resumable.
-# make headlines             Measure the summary of docs/performance.md on this commit (two hours). Resumable.
+# make headlines             Measure the figures of docs/performance.md on this commit (hours). Resumable.
 #
 # These aliases run one group of `make evidence` or `make search` at a larger size:
 # make simulate SEEDS=100    Simulate complete nodes under faults in one process, on two engines.
@@ -172,7 +172,7 @@ study: $(STAMPS)/dev
 	$(BIN)/python -m benchmarks study $(if $(ANEW),--anew); code=$$?; \
 		$(BIN)/python -m benchmarks curves $(if $(ANEW),--anew) && exit $$code
 
-headlines: $(STAMPS)/dev $(addprefix $(STAMPS)/installed/,clickhouse kafka nginx questdb quix seaweedfs)
+headlines: $(STAMPS)/dev $(addprefix $(STAMPS)/installed/,clickhouse kafka mirror nginx questdb quix seaweedfs)
 	$(BIN)/python -m benchmarks headlines $(STAMPS)/headlines/$$(git rev-parse --short HEAD)
 
 messages: $(STAMPS)/dev

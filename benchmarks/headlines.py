@@ -14,16 +14,15 @@ from benchmarks.runner.results import run_missing
 # Each value is a module with its arguments.
 COMMANDS: Mapping[str, str] = {
     "capacity": "benchmarks capacity",
-    "hold": "benchmarks capacity --servers timesplit --parts hold --rate 10000",
-    "mix": "benchmarks mix --parts idle",
+    "hold": "benchmarks capacity --servers timesplit --parts hold --rate 6100",
+    "mirror": "benchmarks mirror",
+    "mirror-tuned": "benchmarks mirror --parts backlog --property target.producer.batch.size=500000",
     "realistic-events": "benchmarks against_clickhouse",
     "three-nodes": "benchmarks against_kafka --rf 3 --floor 0",
-    "small-requests": "benchmarks pipelined_requests",
     "sql": "benchmarks against_questdb --runs 21",
     "postgres": "benchmarks postgres_wire --parts queries fetch",
     "inserts": "benchmarks inserts",
     "loading": "benchmarks load_rate --rows 3000000",
-    "cep": "benchmarks cep",
     "cep-quix": "benchmarks against_quix --events 300000",
     "cep-latency": "benchmarks cep_latency --seconds 120 --tick-ms 250",
     "failover": "tests.evidence.faults --faults kill_leader --count 50 --seconds 270 --rate 300",
@@ -36,13 +35,11 @@ COMMANDS: Mapping[str, str] = {
     "remote-reads": "benchmarks remote_reads",
     "remote-replacement": "benchmarks remote_replacement --data-mib 1024",
     "cluster-costs": "benchmarks cluster_costs --nodes 3 12",
-    "latency": "benchmarks end_to_end_latency --rounds 1 --plot docs/images/latency.svg",
     "sql-large": "benchmarks against_questdb --events 100000000 --split-bytes 268435456 --memory-bytes-max 1073741824"
     " --states sealed --runs 5",
     "sql-indexed": "benchmarks against_questdb --events 100000000 --split-bytes 268435456"
     " --memory-bytes-max 1073741824 --states sealed --runs 5 --index",
     "uncached-history": "benchmarks uncached_history",
-    "long-history": "benchmarks long_history",
     "materialized-views": "benchmarks materialized_views --parts backfill mix latency --rounds 3 --seconds 30",
     "scale-out": "benchmarks scale_out --rounds 1 --events 6000000",
 }

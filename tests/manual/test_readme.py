@@ -8,13 +8,12 @@ README = (ROOT / "README.md").read_text()
 
 
 def test_the_readme_measurements_match_the_performance_page() -> None:
-    summary = parse_table((DOCS / "performance.md").read_text(), "| Area | Measurement | Result |")
-    measured = {f"| {row['Measurement']} | {row['Result']} |".replace("`", "") for row in summary}
-    section = README.partition("## Performance\n")[2].partition("\n## ")[0]
-    rows = {line.replace("`", "") for line in section.splitlines() if line.startswith("| ")}
-    rows.discard("| Measurement | Result |")
-    assert len(rows) >= 3
-    assert rows - measured == set()
+    head = "| Measurement | Peer | Relative speed |"
+    unlinked = re.sub(r"\[(.+?)\]\(#.+?\)", r"\1", (DOCS / "performance.md").read_text())
+    summary = parse_table(unlinked, f"{head} Release |")
+    rows = parse_table(README, head)
+    assert 3 <= len(rows) <= 8
+    assert [row for row in rows if not any(row.items() <= one.items() for one in summary)] == []
 
 
 def test_the_make_targets_in_the_readme_exist() -> None:
