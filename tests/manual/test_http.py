@@ -5,6 +5,7 @@ import re
 import urllib.error
 import urllib.request
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from urllib.parse import quote
 
 import pytest
@@ -20,6 +21,8 @@ from tests.support.server_process import NodeProcess
 
 PAGES = DOCS / "http"
 ENDPOINTS = PAGES / "endpoints.md"
+# The permission of every endpoint, as the node's API reference shows it. Changing one can lock out existing clients.
+PERMISSIONS = Path(__file__).with_name("http_permissions.tsv")
 # The examples run in this order on one node, because later pages query the topics that `writing` creates.
 PAGE_ORDER = ("endpoints", "writing", "querying", "pattern-queries", "administration")
 ANY = "…"
@@ -70,7 +73,9 @@ def test_every_endpoint_is_documented_with_its_required_permission() -> None:
     assert isinstance(app, RequestMiddleware)
     assert isinstance(app.app, Starlette)
     rows = re.findall(r"^\| `([A-Z]+ /\S*)` \| (.*) \|$", ENDPOINTS.read_text(), re.MULTILINE)
-    listed = dict(rows)
+    listed = dict(line.split("\t") for line in PERMISSIONS.read_text().splitlines())
+    assert rows
+    assert set(rows) <= set(listed.items())
     assert listed.keys() == set(list_endpoints(app.app.routes))
     needed = {name: str(index_routes()[name.replace("/api/v1", "", 1)].permission) or "nothing" for name in listed}
     assert listed == needed

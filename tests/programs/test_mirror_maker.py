@@ -29,6 +29,7 @@ from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "migrate.md").read_text()
+PROPERTIES = (Path(__file__).parents[2] / "examples" / "mirror.properties").read_text()
 MIRROR_JARS = Path(os.environ.get("TIMESPLIT_MIRROR_JARS") or jars().parent / "kafka-mirror")
 SCRIPTS = {
     "connect-mirror-maker.sh": "org.apache.kafka.connect.mirror.MirrorMaker",
@@ -49,8 +50,7 @@ def blocks(language: str) -> list[str]:
 
 def properties() -> dict[str, str]:
     """Parse the page's MirrorMaker properties as Java does."""
-    (text,) = blocks("properties")
-    lines = re.sub(r"\\\n\s*", "", text).splitlines()
+    lines = re.sub(r"\\\n\s*", "", PROPERTIES).splitlines()
     return dict(re.split(r"\s*=\s*", line, maxsplit=1) for line in lines if line and not line.startswith("#"))
 
 
@@ -85,8 +85,7 @@ class PageRunner:
             '</Appenders><Loggers><Root level="WARN"><AppenderRef ref="C"/></Root></Loggers></Configuration>'
         )
         self._environment = {**os.environ, "PATH": f"{folder}{os.pathsep}{os.environ['PATH']}"}
-        (text,) = blocks("properties")
-        (folder / "mirror.properties").write_text(self._with_real_addresses(text))
+        (folder / "mirror.properties").write_text(self._with_real_addresses(PROPERTIES))
 
     def _with_real_addresses(self, text: str) -> str:
         for page_address, address in self._addresses.items():
