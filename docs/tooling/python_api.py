@@ -76,15 +76,15 @@ CEP_ALIAS_MODULES = (
 )
 # Methods without a leading underscore that only other modules of `cep` call.
 INTERNAL_METHODS = {"made", "named", "windowed", "warn_of_lost_groups"}
-# The text that replaces the members of a class.
+# The text that replaces the docstring and the members of a class.
 NOTES: dict[type, str] = {
     Aggregate: "Pass it to [`agg`](#windowedagg) or [`running`](#streamrunning).",
     RunningValue: "Pass it to [`running`](#streamrunning).",
     RowOutlet: "Pass it to `@app.agent`. The agent receives [`Row`](#row) objects or Records.",
     BatchOutlet: "Pass it to `@app.agent`. The agent receives [`Batch`](#batch) objects.",
     timesplit.Settings: "It takes the [node settings](node-settings.md) as keyword arguments.",
-    timesplit.AsyncDatabase: "It has every method of [`Database`](#timesplitdatabase), with the same arguments.",
-    timesplit.AsyncSync: "It has every method of [`Sync`](#timesplitsync), with the same arguments.",
+    timesplit.AsyncDatabase: "`open_async` returns it. It has the methods of `Database`, which you await.",
+    timesplit.AsyncSync: "`AsyncDatabase.sync` returns it. It has the methods of `Sync`, which you await.",
 }
 
 
@@ -109,7 +109,7 @@ def render_page() -> str:
         "Import these errors from `timesplit.errors`.",
         render_errors(timesplit.errors),
         "## Event processing functions",
-        "Import the module with `from timesplit import cep`.",
+        "Import the module with `from timesplit import cep`. An invalid definition of a stream raises PlanError.",
         *render_functions(cep, "cep"),
         *render_function(cep.testing.replay, "### cep.testing.replay"),
         "## Event processing classes",
@@ -124,35 +124,47 @@ def render_page() -> str:
 
 
 def render_functions(module: ModuleType, prefix: str) -> Iterator[str]:
-    for name in module.__all__:
-        if inspect.isfunction(function := getattr(module, name)):
-            yield from render_function(function, f"### {prefix}.{name}")
+    functions = [getattr(module, name) for name in module.__all__]
+    yield from render_members(filter(inspect.isfunction, functions), prefix, "###")
+
+
+def render_members(functions: Iterable[Callable[..., object]], prefix: str, level: str) -> Iterator[str]:
+    """Yield a list of the `cep` functions that one line describes, and a section for each other function."""
+    items: list[str] = []
+    sections: list[str] = []
+    for function in functions:
+        description = "\n".join(render_docstring(function))
+        if function.__module__.startswith("cep.") and "\n" not in description:
+            items.append(f"- `{format_signature(function, sys.maxsize).removeprefix('def ')}`: {description}")
+        else:
+            sections += render_function(function, f"{level} {prefix}.{function.__name__}")
+    if items:
+        yield "\n".join(items)
+    yield from sections
 
 
 def render_function(function: Callable[..., object], heading: str) -> Iterator[str]:
     yield heading
-    # The window methods are generic, and streams derive from WindowMethods[Windowed].
-    yield fence(re.sub(r"-> W$", "-> Windowed", format_signature(function)))
+    yield fence(format_signature(function, WIDTH))
     yield from render_docstring(function)
 
 
 def render_class(kind: type, title: str) -> Iterator[str]:
     """Yield a class with its methods. Methods of a base class that has its own section are not repeated."""
     yield f"### {title}"
-    yield from render_docstring(kind)
     if kind in NOTES:
         yield NOTES[kind]
         return
+    yield from render_docstring(kind)
     bases = kind.__mro__
     if (parent := bases[1]) in CEP_BUILDERS:
         yield f"It has all methods of [`{parent.__name__}`](#{parent.__name__.lower()})."
         bases = (kind,)
     elif kind is streams.Grouped:
-        shared = ", ".join(f"[`{name}`](#stream{name})" for name in list_methods(parent.__mro__))
-        yield textwrap.fill(f"These methods of `Stream` apply to each group: {shared}.", 120)
+        shared = ", ".join(f"`{name}`" for name in list_methods(parent.__mro__))
+        yield textwrap.fill(f"These methods of [`Stream`](#stream) apply to each group: {shared}.", 120)
         bases = (kind,)
-    for name in list_methods(bases):
-        yield from render_function(getattr(kind, name), f"#### {kind.__name__}.{name}")
+    yield from render_members((getattr(kind, name) for name in list_methods(bases)), kind.__name__, "####")
 
 
 def list_methods(classes: Iterable[type]) -> list[str]:
@@ -229,6 +241,7 @@ def render_docstring(documented: object) -> Iterator[str]:
     definition = find_definition(documented)
     text = ast.get_docstring(definition, clean=False) or ""
     text = re.sub(rf"^ {{{definition.body[0].col_offset}}}", "", text, flags=re.MULTILINE).rstrip()
+    text = re.sub(r"\s+Raises\s+PlanError\.", "", text)  # The introduction of the `cep` functions says so once.
     for paragraph in filter(None, text.split("\n\n")):
         if paragraph.startswith("    "):
             yield fence(textwrap.dedent(paragraph))
@@ -241,7 +254,7 @@ def to_relative(page: str) -> str:
     return posixpath.relpath(page, PAGE.parent.name)
 
 
-def format_signature(function: Callable[..., object]) -> str:
+def format_signature(function: Callable[..., object], width: int) -> str:
     """Return a signature without `self`, with the values of its defaults and its types as the source names them."""
     definition = find_definition(function)
     assert isinstance(definition, ast.FunctionDef | ast.AsyncFunctionDef)
@@ -255,9 +268,11 @@ def format_signature(function: Callable[..., object]) -> str:
         stars = {parameter.VAR_POSITIONAL: "*", parameter.VAR_KEYWORD: "**"}.get(parameter.kind, "")
         default = "" if parameter.default is parameter.empty else f" = {parameter.default!r}"
         parts.append(f"{stars}{name}: {format_type(types[name])}{default}".replace("'", '"'))
-    start, end = f"def {definition.name}(", f") -> {format_type(definition.returns)}"
+    # The window methods are generic, and streams derive from WindowMethods[Windowed].
+    result = re.sub(r"^W$", "Windowed", format_type(definition.returns))
+    start, end = f"def {definition.name}(", f") -> {result}"
     line = start + ", ".join(parts) + end
-    return line if len(line) <= WIDTH else "\n".join([start, *(f"    {part}," for part in parts), end])
+    return line if len(line) <= width else "\n".join([start, *(f"    {part}," for part in parts), end])
 
 
 def format_type(annotation: ast.expr | None) -> str:

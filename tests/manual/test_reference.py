@@ -58,7 +58,9 @@ def test_every_node_setting_is_documented() -> None:
     for setting in fields(Settings):
         meaning = get_setting_spec(setting.name)
         bounds = "" if meaning.minimum is None else f"{meaning.minimum} to {meaning.maximum}"
-        expected.append([setting.name, str(setting.default), meaning.unit, bounds, meaning.description])
+        expected.append([setting.name, str(setting.default), bounds, meaning.description])
+        if meaning.unit in {"ms", "days", "bytes", "bytes/s"}:
+            assert f"_{meaning.unit.replace('/', '_per_')}" in setting.name, "the page has no column for the unit"
     assert sorted(rows(read_page("node-settings.md"))) == sorted(expected)
 
 
@@ -67,8 +69,8 @@ def test_every_topic_setting_is_documented_including_those_without_effect() -> N
     common = rows(read_section("topic-settings.md", "## Common settings"))
     advanced = rows(read_section("topic-settings.md", "## Advanced settings"))
     assert sorted(common + advanced) == sorted(setting_row(one) for one in settings if one.has_effect)
-    ignored = rows(read_section("topic-settings.md", "## Settings without effect"))
-    assert ignored == [setting_row(one) for one in settings if not one.has_effect]
+    ignored = re.findall(r"`(\S+)`", read_section("topic-settings.md", "## Settings without effect"))
+    assert ignored == [one.name for one in settings if not one.has_effect]
 
 
 def leaf_commands(path: str, command: click.Command) -> Iterator[tuple[str, click.Command]]:
