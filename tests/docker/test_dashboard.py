@@ -8,7 +8,7 @@ import pytest
 import yaml
 from prometheus_client import CollectorRegistry, ProcessCollector
 
-from tests.manual.test_reference import read_section, rows
+from tests.manual.test_reference import read_metric_labels
 from tests.support.deployment import DOCKER
 
 PANELS = json.loads((DOCKER / "grafana" / "dashboards" / "timesplit.json").read_text())["panels"]
@@ -24,7 +24,7 @@ def known_metrics() -> dict[str, set[str]]:
     registry = CollectorRegistry()
     ProcessCollector(registry=registry)
     found = {sample.name: set[str]() for family in registry.collect() for sample in family.samples}
-    for name, label, _ in rows(read_section("metrics.md", "## Metric list")):
+    for name, label in read_metric_labels().items():
         labels = set(label.split())
         if name.endswith("_duration_seconds"):
             found |= {f"{name}_bucket": {*labels, "le"}, f"{name}_sum": labels, f"{name}_count": labels}

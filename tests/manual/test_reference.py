@@ -68,7 +68,9 @@ def test_every_topic_setting_is_documented_including_those_without_effect() -> N
     settings = TOPIC_SETTINGS.values()
     common = rows(read_section("topic-settings.md", "## Common settings"))
     advanced = rows(read_section("topic-settings.md", "## Advanced settings"))
-    assert sorted(common + advanced) == sorted(setting_row(one) for one in settings if one.has_effect)
+    maintained = re.findall(r"`(\S+)`", read_section("topic-settings.md", "### Settings that Timesplit maintains"))
+    listed = common + advanced + [setting_row(TOPIC_SETTINGS[name]) for name in maintained]
+    assert sorted(listed) == sorted(setting_row(one) for one in settings if one.has_effect)
     ignored = re.findall(r"`(\S+)`", read_section("topic-settings.md", "## Settings without effect"))
     assert ignored == [one.name for one in settings if not one.has_effect]
 
@@ -81,9 +83,9 @@ def leaf_commands(path: str, command: click.Command) -> Iterator[tuple[str, clic
         yield path, command
 
 
-def test_every_command_is_documented() -> None:
+def test_every_command_is_documented_and_keeps_its_options() -> None:
     context = click.Context(program)
-    expected = []
+    expected, option_lines = [], []
     for name in COMMANDS:
         found = program.get_command(context, name)
         assert found is not None
@@ -91,8 +93,16 @@ def test_every_command_is_documented() -> None:
             words = [one.make_metavar(context) for one in command.params if isinstance(one, click.Argument)]
             options = [one.opts[0] for one in command.params if isinstance(one, click.Option)]
             shown = [one for one in options if name == "serve" or one not in COMMON_CLIENT_OPTIONS]
-            expected.append([" ".join([path, *words]), command.help, " ".join(shown)])
+            expected.append([" ".join([path, *words]), command.help])
+            option_lines.append(" ".join([f"{path.removeprefix('timesplit ')}:", *shown]))
     assert rows(read_section("commands.md", "## Command list")) == expected
+    assert Path(__file__).with_name("command_options.txt").read_text().splitlines() == option_lines
+
+
+def read_metric_labels() -> dict[str, str]:
+    """Return the labels of each documented metric, separated by spaces."""
+    series = [re.findall(r"\w+", row[0]) for row in rows(read_section("metrics.md", "## Metric list"))]
+    return {name: " ".join(labels) for name, *labels in series}
 
 
 def is_current(family: Metric) -> bool:
@@ -154,9 +164,7 @@ def test_every_exported_metric_is_documented(tmp_path: Path, moto_bucket: Served
     deprecated = {row[0]: row[1] for row in rows(read_section("metrics.md", "## Deprecated metric names"))}
     assert deprecated.keys() == former
     assert set(deprecated.values()) <= ours.keys() - former
-    assert {name: label for name, label, _ in rows(read_section("metrics.md", "## Metric list"))} == {
-        name: label for name, label in ours.items() if name not in former
-    }
+    assert read_metric_labels() == {name: label for name, label in ours.items() if name not in former}
     assert [one for family in families if is_current(family) for one in lint_metric(family)] == []
     strict = [family.name for family in openmetrics_families(openmetrics)]
     assert sorted(strict) == sorted(family.name for family in families)

@@ -1,4 +1,4 @@
-"""Every Kafka API checks the ACLs that docs/security/authorization.md lists, and reports a denial as an error code."""
+"""Every Kafka API checks the ACLs that required_acls.tsv lists, and reports a denial as an error code."""
 
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -19,7 +19,7 @@ from tests.support.kafka_listener import KafkaFixture, served
 from tests.support.memory_access import memory_access
 from tests.support.raw_kafka import batch_of, messages_of
 
-DOCS = Path(__file__).parents[3] / "docs" / "security" / "authorization.md"
+REQUIRED_ACLS = Path(__file__).with_name("required_acls.tsv")
 TOPIC, CLUSTER, BROKER = 2, 4, 4
 FORBIDDEN = {
     ResourceType.TOPIC: 29,
@@ -138,10 +138,9 @@ def make_requests(api: str) -> Iterator[Message]:
         yield make(messages)
 
 
-def read_documented_acls() -> Mapping[str, frozenset[str]]:
-    """Return the documented permissions of each API, such as `Read topic`."""
-    section = DOCS.read_text().split("\n## Required ACLs\n")[1].split("\n## ")[0]
-    rows = re.findall(r"^\| ([\w, ]+) \| (.*`.*|nothing) \|$", section, re.MULTILINE)
+def read_listed_acls() -> Mapping[str, frozenset[str]]:
+    """Return the listed permissions of each API, such as `Read topic`."""
+    rows = [line.split("\t") for line in REQUIRED_ACLS.read_text().splitlines()]
     needs = "`([A-Z][A-Za-z]+)` (topic|group|cluster|transactional id)"
     return {
         re.sub(r"(?<!^)(?=[A-Z])", "_", api).lower(): frozenset(" ".join(one) for one in re.findall(needs, cell))
@@ -209,7 +208,7 @@ async def call_api(api: str, listener: KafkaFixture) -> list[object]:
 
 
 @pytest.mark.parametrize("api", sorted(one.messages for one in API_TABLE.values()))
-async def test_an_api_checks_the_documented_acls(api: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_api_checks_the_listed_acls(api: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # These permissions are reported to the client, not required.
     monkeypatch.setattr(operations, "compute_bits", lambda *_: 0)
     checks: set[tuple[Operation, ResourceType]] = set()
@@ -223,10 +222,10 @@ async def test_an_api_checks_the_documented_acls(api: str, monkeypatch: pytest.M
             assert not codes & {*FORBIDDEN.values()}
         elif not allows(ResourceType.TOPIC) and authorizer.checks and api not in {"list_groups", "list_transactions"}:
             assert codes & {FORBIDDEN[kind] for _, kind in authorizer.checks}, f"{api} does not report the denial"
-    assert {format_permission(*one) for one in checks} == read_documented_acls().get(api), (
-        f"docs/security/authorization.md has another row for {api}"
+    assert {format_permission(*one) for one in checks} == read_listed_acls().get(api), (
+        f"required_acls.tsv has another row for {api}"
     )
 
 
 def test_the_table_lists_no_other_apis() -> None:
-    assert read_documented_acls().keys() == {one.messages for one in API_TABLE.values()}
+    assert read_listed_acls().keys() == {one.messages for one in API_TABLE.values()}
