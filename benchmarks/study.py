@@ -53,8 +53,8 @@ class Factor(NamedTuple):
 
 
 CLUSTER: Final = Factor("nodes/replicas", lambda cell: f"{cell.nodes}/{cell.replicas}")
-BUFFER: Final = Factor("buffer", lambda cell: f"{cell.buffer_bytes >> 10:,} KiB")
-LATE: Final = Factor("late", lambda cell: f"{cell.late_percent} %")
+BUFFER: Final = Factor("buffer size", lambda cell: f"{cell.buffer_bytes >> 10:,} KiB")
+LATE: Final = Factor("late events", lambda cell: f"{cell.late_percent} %")
 FACTORS: Final = (CLUSTER, BUFFER, LATE)
 
 
@@ -120,11 +120,12 @@ def run(args: argparse.Namespace) -> None:
 
 def write(docs: Path, found: CellMetrics, event_count: int) -> None:
     by_ack = _group_by(found, lambda cell: cell.ack)
+    varied = [one for one in FACTORS if len(_group_by(found, one.level)) > 1] or [CLUSTER]
     pictures = []
     for key, name in (("cpu_us", "cpu"), ("alone_ms", "latency")):
         image, axis_label = f"images/study-{name}.svg", COLUMNS[key]
-        draw(docs / image, [_panel(by_ack, factor, key, axis_label) for factor in FACTORS])
-        pictures.append(f"![{axis_label}: by cluster, buffer size and share of late events]({image})")
+        draw(docs / image, [_panel(by_ack, factor, key, axis_label) for factor in varied])
+        pictures.append(f"![{axis_label}: by {', '.join(one.label for one in varied)}]({image})")
     parts = [
         f"Measured with `python -m benchmarks study` on {machine()}: {len(found)} cells of {event_count:,} events.",
         "### Results by cluster",
