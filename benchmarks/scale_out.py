@@ -6,16 +6,16 @@ sealing processes to the same share of a core. One connection for each partition
 the last one is sealed.
 
 The ratio depends on `--events`, because every node must first start a sealing process, and on the speed of the machine
-during each run. To compare two versions, use `--base`, which runs them in turns. `release_cpu --nodes 3 6` runs them at
-the same time, at a fixed rate.
+during each run. With `--base`, both versions therefore run at the same time. Their twelve nodes must fit the machine,
+so use `--cores 0.15` on two cores.
 """
 
 import argparse
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
@@ -35,6 +35,7 @@ from benchmarks.sealing_rate import (
 from tests.support.cpu_quota import limit_cpu
 from tests.support.last_release import ROOT
 from tests.support.polling import wait_until
+from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 
 NODE_COUNTS = (3, 6)
@@ -63,19 +64,26 @@ def list_leaders(node: NodeProcess) -> list[int]:
     return [one["leader_id"] for one in node.get_json(f"{PATH}/partitions")["partitions"]]
 
 
-def measure(source: Path, node_count: int, args: argparse.Namespace) -> Rates:
-    batch_count = args.events // BATCH_EVENTS // PARTITIONS
-    count = batch_count * BATCH_EVENTS * PARTITIONS
-    frames = [TimestampedFrame(number, partition=number) for number in range(PARTITIONS)]
+@contextmanager
+def start_stream(source: Path, node_count: int, split_mib: int) -> Iterator[ProcessCluster]:
     # The sender does not follow a leader that moves.
-    with start_cluster(node_count, source=source, balance_delay_ms=3_600_000) as cluster, ExitStack() as quotas:
+    with start_cluster(node_count, source=source, balance_delay_ms=3_600_000) as cluster:
         first = cluster.nodes[1]
         wait_until(lambda: first.get_json("/api/v1/cluster")["format"] >= 7, pause_s=0.2)
-        configs = {"split.bytes": str(args.split_mib << 20)}
+        configs = {"split.bytes": str(split_mib << 20)}
         first.post_json(
             "/api/v1/topics", {"name": TOPIC, "partitions": PARTITIONS, "schema": SCHEMA, "configs": configs}
         )
         wait_until(lambda: {*list_leaders(first)} == {*cluster.nodes}, pause_s=0.5, what="every node leads")
+        yield cluster
+
+
+def measure(cluster: ProcessCluster, args: argparse.Namespace) -> Rates:
+    batch_count = args.events // BATCH_EVENTS // PARTITIONS
+    count = batch_count * BATCH_EVENTS * PARTITIONS
+    frames = [TimestampedFrame(number, partition=number) for number in range(PARTITIONS)]
+    first = cluster.nodes[1]
+    with ExitStack() as quotas:
         addresses = [cluster.nodes[one].kafka for one in list_leaders(first)]
         for node in cluster.running:
             quotas.enter_context(limit_cpu(node.pid, args.cores))
@@ -91,6 +99,13 @@ def measure(source: Path, node_count: int, args: argparse.Namespace) -> Rates:
         own_s = sum(own_cpu_s(node.pid) for node in cluster.running) - own_before_s
     cpu_us = [one / count * 1e6 for one in used]
     return Rates(count / acknowledged_s, count / sealed_s, cpu_us, sum(cpu_us) - own_s / count * 1e6)
+
+
+def measure_together(sources: Sequence[Path], node_count: int, args: argparse.Namespace) -> list[Rates]:
+    # After an interrupt, the nodes stop first, which ends the threads.
+    with ThreadPoolExecutor(len(sources)) as threads, ExitStack() as stack:
+        clusters = [stack.enter_context(start_stream(source, node_count, args.split_mib)) for source in sources]
+        return list(threads.map(measure, clusters, [args] * len(clusters)))
 
 
 def format_rates(rates: Rates) -> str:
@@ -124,9 +139,10 @@ def run(args: argparse.Namespace) -> None:
     rounds = {(name, node_count): list[Rates]() for node_count in NODE_COUNTS for name in sources}
     for number in range(args.rounds):
         # Reversing the order cancels a drift of the machine's speed.
-        for name, node_count in reversed(rounds) if number % 2 else rounds:
-            rounds[name, node_count].append(rates := measure(sources[name], node_count, args))
-            print(f"{name}, {node_count} nodes: {format_rates(rates)}", flush=True)
+        for count in reversed(NODE_COUNTS) if number % 2 else NODE_COUNTS:
+            for name, rates in zip(sources, measure_together([*sources.values()], count, args), strict=True):
+                rounds[name, count].append(rates)
+                print(f"{name}, {count} nodes: {format_rates(rates)}", flush=True)
     for name in sources:
         print(f"{name}, six nodes relative to three: {format_ratios(rounds[name, 6], rounds[name, 3])}")
     if args.base:
