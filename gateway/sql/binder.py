@@ -57,6 +57,10 @@ _HIDDEN_ALIAS: Final = (
     "The alias user cannot be used in a subquery or in QUALIFY, where it means the current user. Rename the alias, or"
     " write current_user for the function."
 )
+NO_USER: Final = (
+    "No table in FROM has a column user. A view, or a subquery that lists its columns or merges rows, has no"
+    " undeclared fields. For DuckDB's function, write current_user."
+)
 _RESERVED: Final = frozenset(("_late", "_row", "_unsettled"))
 _SCHEMAS: Final = frozenset(("main", "memory", "pg_catalog", "system", "temp"))
 _JSON_COLUMNS: Final = ("atom", "fullkey", "id", "json", "key", "parent", "path", "root", "rowid", "type", "value")
@@ -133,6 +137,10 @@ def qualify_column(node: Json, items: Sequence[Source], column: str) -> None:
     set_path(node, [item.alias or get_text(item.node, "alias"), column])
 
 
+def is_required_user(reference: Reference) -> bool:
+    return reference.need is Need.REQUIRED and [*map(fold_name, get_path(reference.node))] == [USER]
+
+
 def check_spelling(name: str, schema: Schema | None) -> None:
     """Reject a JSON key that matches another column only by ignoring case. Of `u` and `U`, the second is `U_2`."""
     for column in [one for one, key in schema.keys.items() if key == name] if schema else ():
@@ -151,6 +159,7 @@ class _Binder:
             name: list_columns(None) if names == COLUMNS else [TopicColumn(one, "", None) for one in names]
             for name, names in others.items()
         }
+        self._has_views = COLUMNS in others.values()
         self._step_count = 0
         self._lookup_count = 0
         self._sought = set[str]()
@@ -468,12 +477,10 @@ class _Binder:
 
     def _add_reference(self, reference: Reference, scope: _Scope) -> None:
         if not reference.levels:
-            is_user = reference.need is Need.REQUIRED and [*map(fold_name, get_path(reference.node))] == [USER]
+            # A view may have that attribute, which `view_attributes.py` checks.
+            is_user = is_required_user(reference) and not self._has_views
             if is_user and self._tables and any(one.items for one in _iter_outwards(scope)):
-                raise InvalidQueryError(
-                    "No table in FROM has a column user. A view, or a subquery that lists its columns or merges rows,"
-                    " has no undeclared fields. For DuckDB's function, write current_user."
-                )
+                raise InvalidQueryError(NO_USER)
             return
         self._sought.add(reference.levels[0][0].name)
         self._lookup_count += sum(len(one.item.relation.tables) for level in reference.levels for one in level)

@@ -12,7 +12,7 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 
 import anyio
 
@@ -32,8 +32,6 @@ from .errors import DuckDbError, SqlFault, reject_deep_statements
 from .match_recognize_table import MatchTable
 from .process import SqlConnection
 from .pushdown.rewriting import PushedTable
-from .tables import TopicTable
-from .views import ViewTable
 from .worker_messages import BATCH_ROWS, CHUNK_BYTES, SPILL_LIMIT, Sandbox
 
 if TYPE_CHECKING:
@@ -46,8 +44,15 @@ RELEASE_S: Final = 0.1
 """The time that the worker gets to free the memory of a closed connection."""
 ABANDON_S: Final = 10.0
 """How long DuckDB may take to react to an interrupt before the worker process is killed."""
-Table = TopicTable | ViewTable | MatchTable
 T = TypeVar("T")
+
+
+class Table(Protocol):
+    """A topic, a view or the matches of a pattern, as DuckDB reads them."""
+
+    def define(self, connection: SqlConnection, name: str) -> None: ...
+
+    def find_cause(self, message: str) -> Exception | None: ...
 
 
 class BatchChunk(NamedTuple):

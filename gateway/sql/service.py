@@ -102,7 +102,9 @@ from .syntax_tree import Json
 from .table_names import LATEST_SUFFIX, TableResolver
 from .tables import COLUMNS, TopicTable
 from .text_order import OrderCheck
+from .view_attributes import add_view_attributes
 from .views import ViewTable
+from .worker_messages import Sandbox
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -245,7 +247,8 @@ class SqlService:
                     draft, parameters and keep_nanoseconds(parameters, draft), executor, infer_types=infer_types
                 )
             if (hints := draft.parameter_hints) is not None:
-                schemas = [(analyzed.statement.tables[name], one) for name, one in analyzed.schemas.items()]
+                declared = {**analyzed.schemas, **analyzed.views}
+                schemas = [(analyzed.statement.tables[name], one) for name, one in declared.items()]
                 schemas += [(one.topic, self._node.topics.get(one.topic).schema) for one in draft.matches.values()]
                 types = [*map(apply_hint, plan.parameter_types, map(hints.get, plan.parameters))]
                 plan = replace(plan, parameter_types=types, schemas=schemas)
@@ -509,20 +512,27 @@ class SqlService:
             schemas = {name: known[one].schema for name, one in statement.tables.items() if one in spans}
         if fields is not None:
             schemas = {name: fields.extend_schema(name, one) for name, one in schemas.items()}
-        if fields is not None or any(one is not analyzed.schemas[name] for name, one in schemas.items()):
+        warnings: Sequence[TopicWarning] = ()
+        if analyzed.views:
+            add = partial(add_view_attributes, statement, schemas, analyzed.others, analyzed.views)
+            statement, schemas, warnings = await executor.run(lambda _: add())
+        others = {name: one for name, one in analyzed.others.items() if name in statement.tables}
+        if fields or analyzed.views or any(one is not analyzed.schemas[name] for name, one in schemas.items()):
 
             def bind_again(_: SqlConnection) -> tuple[Binding, TableFilters]:
-                bound = bind_names(statement.tree, schemas, analyzed.others)
+                bound = bind_names(statement.tree, schemas, others)
                 return bound, TableFilters(statement.tree, bound, inputs)
 
             binding, filters = await executor.run(bind_again)
-        hidden = [(statement.tables[one.table], one) for one in binding.hidden if snapshots]
+        hidden = [
+            (statement.tables[one.table], one) for one in binding.hidden if statement.tables[one.table] in snapshots
+        ]
         draft = Draft(
             purpose=purpose,
             statement=statement,
             inputs=inputs,
             schemas=schemas,
-            others=analyzed.others,
+            others=others,
             matches=matches,
             listings={},
             fields=fields,
@@ -530,8 +540,17 @@ class SqlService:
             parser=self._parser,
             current_binding=binding,
             dialect=analyzed.dialect,
-            warnings=await self._check_hidden(hidden, snapshots, spans, request, statement.is_postgresql),
+            warnings=[*warnings, *await self._check_hidden(hidden, snapshots, spans, request, statement.is_postgresql)],
         )
+        await self._configure_session(draft, executor, sandbox)
+        draft.listings = await self._open_listings(analyzed, request, view_rows)
+        return _OpenStatement(
+            draft, filters, snapshots, topics, _assign_snapshots(statement, snapshots, overlays, overlaid)
+        )
+
+    async def _configure_session(self, draft: Draft, executor: StatementExecutor, sandbox: Sandbox) -> None:
+        """Set DuckDB's parallelism and time zone for a statement."""
+        purpose, statement, binding, inputs = draft.purpose, draft.statement, draft.binding, draft.inputs
         if purpose is Purpose.RUN and not statement.explain_prefix and draft.has_quoted_numbers():
             draft.orders_quoted_numbers = await executor.run(lambda _: OrderCheck(draft, binding).watch_shapes())
             executor.use_sandbox(msgspec.structs.replace(sandbox, is_serial=draft.orders_quoted_numbers))
@@ -539,10 +558,6 @@ class SqlService:
             await executor.run(lambda one: one.run(f"SET SESSION TimeZone = {quote_literal(str(inputs.zone))}"))
             for name, topic in statement.tables.items() if purpose is not Purpose.STEP else ():
                 reject_shifted_dates(draft, name, list_date_columns(self._node, topic))
-        draft.listings = await self._open_listings(analyzed, request, view_rows)
-        return _OpenStatement(
-            draft, filters, snapshots, topics, _assign_snapshots(statement, snapshots, overlays, overlaid)
-        )
 
     async def _take_filtered(
         self,
@@ -579,6 +594,16 @@ class SqlService:
                 listings[name] = partial(catalog.build_table, one) if catalog else partial(build_listing, one, topics)
         return listings
 
+    async def _open_views(self, draft: Draft) -> dict[str, ViewTable]:
+        """Open the tables of a statement's views, and add their warnings to the draft."""
+        views: dict[str, ViewTable] = {}
+        for name in (*draft.others, *draft.schemas):
+            if name not in draft.scans and name not in draft.matches:
+                views[name] = await ViewTable.open(self._node, draft.statement.tables[name], draft.schemas.get(name))
+                draft.warnings += [one for one in await views[name].find_warnings() if one not in draft.warnings]
+                draft.may_push_down &= name not in draft.schemas  # Push-down would take it for a topic.
+        return views
+
     async def _run_in_duckdb(
         self, analyzed: AnalyzedStatement, parameters: Parameters, request: _Request, *, may_push_down: bool
     ) -> BatchedResult:
@@ -587,7 +612,7 @@ class SqlService:
         statement, fields, matches, warnings = draft.statement, draft.fields, draft.matches, draft.warnings
         now_ms = (inputs.now_us or 0) // 1_000
         latest, omissions = await open_latest_tables(self._node, statement, by_topic, filters, executor, now_ms)
-        stored = {name: by_table[name].scan_plan for name in draft.schemas} | latest
+        stored = {name: by_table[name].scan_plan for name in draft.schemas if name in by_table} | latest
         may_compute = not draft.orders_quoted_numbers  # Their check needs all rows, and the statement as it is.
         draft.scans = {
             name: fields.extend_scan(name, one, filters.get_span(name), may_compute=may_compute) if fields else one
@@ -599,12 +624,9 @@ class SqlService:
         tables: dict[str, Table] = {
             name: TopicTable(one, statement.columns, filters.get_span(name)) for name, one in draft.scans.items()
         }
-        for name in draft.others:
-            tables[name] = executor.matches.get(name) or await ViewTable.open(
-                self._node.partition_reads, self._node.topics.get(statement.tables[name])
-            )
-        executor.tables = [*tables.values()]
         warnings += [*omissions, *await _find_warnings(statement, matches, by_topic, by_table)]
+        tables |= {**executor.matches, **await self._open_views(draft)}
+        executor.tables = [*tables.values()]
 
         def start(connection: SqlConnection) -> StartedQuery:
             run_passes(draft)
@@ -723,7 +745,8 @@ class SqlService:
             }
         schemas = {name: one.schema for name, one in topics.items() if not one.is_view}
         may_be_direct = plans_direct and len(statement.tables) == 1 and not statement.explain_prefix
-        others: dict[str, Sequence[str]] = {name: COLUMNS for name in topics if name not in schemas}
+        views = {name: one.schema for name, one in topics.items() if one.is_view}
+        others: dict[str, Sequence[str]] = dict.fromkeys(views, COLUMNS)
         others |= {name: [*one.by, *one.measures] for name, one in clauses.items()}
         binding = bind_names(statement.tree, schemas, others)
         if binding.respelled:
@@ -734,7 +757,7 @@ class SqlService:
         filters = None if select else TableFilters(statement.tree, binding, inputs)
         macros = list_macros(statement.tree) if is_postgres else frozenset[str]()
         return AnalyzedStatement(
-            statement, schemas, others, binding, filters, clauses, trees[-1], build, dialect, macros
+            statement, schemas, others, binding, filters, clauses, trees[-1], build, dialect, macros, views
         )
 
     @contextmanager
@@ -766,6 +789,7 @@ class AnalyzedStatement(NamedTuple):
     build_direct: Callable[[Callable[[Json], str]], DirectPlan] | None
     dialect: PostgresDialect | None
     macros: frozenset[str]
+    views: Mapping[str, Schema | None]
 
 
 class _Request(NamedTuple):

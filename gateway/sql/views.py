@@ -7,17 +7,24 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
-from sharding.api.partitions import OffsetRange, PartitionReadsApi
+from sharding.api.consistency import Finality
+from sharding.api.node import NodeApi
+from sharding.api.partitions import OffsetRange
 from sharding.api.topics import Topic
+from store.inspection.topic_warnings import TopicWarning
 from store.limits.nonblocking import before_long_work
-from store.model.events import Record
+from store.model.events import ALL_TIME, Record
+from store.model.schema import Schema
+from store.query.column_arrays import to_arrow_array
 from store.records.batches import decode_records, read_header, split_batches
-from store.runs.format import record_schema
 from store.runs.timestamp_units import with_time_unit
 
-from .infinite_times import to_timestamps
+from ..history.snapshots import take_snapshots
+from .fields.decoder import RecordDecoder
+from .infinite_times import to_sql_column, to_timestamps
 from .process import SqlConnection
-from .tables import COLUMNS, make_nullable_schema
+from .result_schema import table_schema
+from .tables import COLUMNS
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -34,18 +41,31 @@ class ViewTable:
     error: Exception | None = None
 
     @classmethod
-    async def open(cls, reads: PartitionReadsApi, view: Topic) -> "ViewTable":
+    async def open(cls, node: NodeApi, name: str, attributes: Schema | None) -> "ViewTable":
         """Return the table of the records that the view has now. Raises: NotLeaderError."""
-        return cls(reads, view, await reads.read_offset_ranges([(view, at) for at in range(view.partition_count)]))
+        view = node.topics.get(name)
+        ranges = await node.partition_reads.read_offset_ranges([(view, at) for at in range(view.partition_count)])
+        return cls(node, view, ranges, attributes)
 
-    def __init__(self, reads: PartitionReadsApi, view: Topic, ranges: Sequence[OffsetRange]) -> None:
+    def __init__(self, node: NodeApi, view: Topic, ranges: Sequence[OffsetRange], attributes: Schema | None) -> None:
         self._loop = asyncio.get_running_loop()
-        self._reads = reads
+        self._node = node
         self._view = view
         self._ranges = ranges
-        self.schema = with_time_unit(
-            make_nullable_schema(record_schema(is_late=False), {name: name for name in COLUMNS}), "us"
-        )
+        self._attributes = attributes
+        self._decoder = RecordDecoder(node.topics.get(view.name.rpartition(".__")[0]), node.streams.writer_schemas)
+        self.schema = with_time_unit(table_schema(attributes), "us")
+
+    async def find_warnings(self) -> Sequence[TopicWarning]:
+        """Return the topic's warnings about the table's attributes. They also count records outside the view."""
+        if self._attributes is None:
+            return []
+        spans = {self._decoder.topic.name: ALL_TIME}
+        [snapshot] = (await take_snapshots(self._node, spans, Finality.NO_ATTRIBUTES)).values()
+        try:
+            return await snapshot.find_warnings([*self._attributes.attributes])
+        finally:
+            snapshot.release()
 
     def define(self, connection: SqlConnection, name: str) -> None:
         connection.stream(name, self)
@@ -67,7 +87,7 @@ class ViewTable:
         offset = first
         while offset < end:
             before_long_work()
-            read = self._reads.read_view(self._view, index, offset, READ_BYTES)
+            read = self._node.partition_reads.read_view(self._view, index, offset, READ_BYTES)
             content = memoryview(asyncio.run_coroutine_threadsafe(read, self._loop).result())
             batches = [content[position:] for position, _ in split_batches(content)]
             if rows := [
@@ -88,7 +108,8 @@ class ViewTable:
             "_headers": [[{"key": key, "value": value} for key, value in row.headers] for row in rows],
         }
         times = to_timestamps(pa.array(columns.pop("_ts"), pa.int64()))
-        arrays = [
-            pa.array(columns[field.name], field.type) if field.name in columns else times for field in self.schema
-        ]
+        arrays = [times, *(pa.array(values, self.schema.field(name).type) for name, values in columns.items())]
+        if self._attributes is not None:
+            decoded = self._decoder.decode_attributes(pa.RecordBatch.from_arrays(arrays, [*COLUMNS]), self._attributes)
+            arrays += [to_sql_column(to_arrow_array(decoded[one.name]), one) for one in [*self.schema][len(COLUMNS) :]]
         return pa.RecordBatch.from_arrays(arrays, schema=self.schema)

@@ -173,6 +173,18 @@ class RecordDecoder:
                 self.reads_lines, decoded = True, as_lines
         return decoded
 
+    def decode_attributes(self, batch: pa.RecordBatch, schema: Schema) -> dict[str, Column]:
+        """Decode declared attributes as the store does. Raises: SchemaUnavailableError."""
+        import pyarrow as pa
+
+        schema = replace(schema, reads_header_ids=self._reads_header_ids, reads_lines=self.reads_lines)
+        decoder = AttributeDecoder(schema, self._schemas.registered)
+        while True:
+            decoder.missing_schemas.clear()
+            decoded = decoder.decode_parts(RunRecords(len(batch), lambda name: pa.chunked_array([batch[name]])))
+            if not self._load_schemas(decoder.missing_schemas - self._requested):
+                return decoded.columns
+
     def read(
         self, batch: pa.RecordBatch, fields: Mapping[str, Field]
     ) -> tuple[dict[str, Column], list[Verdict], list[Misfit]]:

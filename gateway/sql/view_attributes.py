@@ -1,0 +1,80 @@
+"""Gives views such as `t.__late` the attributes of their topic that a statement names.
+
+As with undeclared fields, a star omits them, and an alias or another table's column of the same name wins. Statements
+that read a view's `_value` rely on both.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from store.errors import InvalidQueryError
+from store.inspection.topic_warnings import TopicWarning
+from store.model.schema import Schema
+
+from .binder import NO_USER, bind_names, check_spelling, is_required_user
+from .bindings import Binding, HiddenName, Need, Reference, Source
+from .fields.messages import warn_hidden
+from .fields.rewriting import NamedField, add_fields, find_providers
+from .statement import Statement
+from .syntax_tree import fold_name
+
+
+class ViewAttributes(NamedTuple):
+    """A statement, the schemas of its topics and new tables, and warnings about hidden attributes."""
+
+    statement: Statement
+    schemas: Mapping[str, Schema | None]
+    warnings: Sequence[TopicWarning]
+
+
+def add_view_attributes(
+    statement: Statement,
+    schemas: Mapping[str, Schema | None],
+    others: Mapping[str, Sequence[str]],
+    views: Mapping[str, Schema | None],
+) -> ViewAttributes:
+    """Rewrite a statement in place, once `schemas` has its topics' undeclared fields. Raises: InvalidQueryError."""
+    patterns = {name: one for name, one in others.items() if name not in views}
+    binding = bind_names(statement.tree, {**schemas, **dict.fromkeys(views)}, patterns)
+    lookup, references = partial(_find_attribute, views), list[Reference]()
+    hidden = [one for one in binding.hidden if lookup(one.table, one.name)]
+    for reference in binding.references:
+        providers = [one for one, _ in find_providers(reference, lookup)]
+        if not providers and is_required_user(reference):
+            raise InvalidQueryError(NO_USER)
+        names = [HiddenName(table, one.name, one.item.alias) for one in providers for table in one.item.relation.tables]
+        names = [one for one in names if lookup(one.table, one.name)]
+        if any(_keeps_meaning(binding, reference, one.item) for one in providers):
+            hidden += names
+            continue
+        references.append(reference)
+        for one in names:
+            check_spelling(one.name, views[one.table])
+    warnings = [warn_hidden(statement.tables[one.table], one) for one in dict.fromkeys(hidden)]
+    if warnings and statement.is_postgresql:  # PostgreSQL would read the attribute.
+        raise InvalidQueryError(warnings[0].message)
+    declared = {statement.tables[name]: one for name, one in views.items() if one}
+    statement, columns = add_fields(statement, replace(binding, references=references), lookup)
+    added = {name: declared[statement.tables[name]].only(one) for name, one in columns.items()}
+    return ViewAttributes(statement, {**schemas, **added}, warnings)
+
+
+def _find_attribute(views: Mapping[str, Schema | None], table: str, name: str) -> NamedField | None:
+    if (schema := views.get(table)) is None:
+        return None
+    column = next((one for one in schema.attributes if fold_name(one) == fold_name(name)), None)
+    return None if column is None else NamedField(column, schema.field(column))
+
+
+def _keeps_meaning(binding: Binding, reference: Reference, view: Source) -> bool:
+    """Return whether a name remains a function, a row or an outer column, although a view has that attribute.
+
+    The outer column cannot be meant if the subquery merely returns it, or would use no column of the view.
+    """
+    if reference.need is not Need.OUTER:
+        return reference.need is Need.OPTIONAL
+    if any(one.expression is reference.node for one in view.reader.columns):
+        return False
+    return any(one.source is view for one in (*binding.columns.values(), *binding.receivers.values()))
