@@ -4,21 +4,24 @@ import asyncio
 import contextlib
 import logging
 import socket
-from collections.abc import Generator
+from collections.abc import Awaitable, Generator
 
+import anyio
 import uvicorn
-from starlette.types import ASGIApp
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from raft.tasks import start_critical, start_service
+from sharding.errors import ClosingError
 
 from ..authentication.handshakes import TlsHandshakes
 from ..authentication.tls import ReloadingTls
 from ..descriptor_reserve import ListenerKind
 from .listen_socket import BACKLOG
+from .problems import error_response
 from .protocol import BoundedProtocol
 from .response_frames import FrameMiddleware
 from .settings import HttpSettings
-from .streaming_response import demote_expected_aborts
+from .streaming_response import ResponseAbortedError, demote_expected_aborts
 
 
 class _UvicornServer(uvicorn.Server):
@@ -64,10 +67,10 @@ class HttpServer:
 
     def __init__(self, app: ASGIApp, settings: HttpSettings | None = None, tls: ReloadingTls | None = None) -> None:
         settings = settings or HttpSettings()
-        self._tls = tls
+        self._app, self._tls = app, tls
         logging.getLogger("uvicorn.error").addFilter(demote_expected_aborts)
         config = uvicorn.Config(
-            FrameMiddleware(app),
+            FrameMiddleware(self._serve),
             http=BoundedProtocol,
             ws="none",
             lifespan="off",
@@ -93,6 +96,26 @@ class HttpServer:
             self._tls_reload_task = start_service("follow the certificate of http", self._tls.watch)
         self._task = start_critical("http", self._server.serve([*listening]))
         await self._server.has_started.wait()
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve a request, and report a retriable error if the shutdown cancels it."""
+        has_started = False
+
+        def track(message: Message) -> Awaitable[None]:
+            nonlocal has_started
+            has_started = True
+            return send(message)
+
+        try:
+            await self._app(scope, receive, track)
+        except asyncio.CancelledError:
+            if not self._server.should_exit:
+                raise
+            error = ClosingError("The node is shutting down. Retry the request, but a change may have taken effect.")
+            if has_started:
+                raise ResponseAbortedError("A response was aborted, because the node is shutting down.") from error
+            with anyio.move_on_after(1):
+                await error_response(error)(scope, receive, send)
 
     async def close(self) -> None:
         """Stop the server and close its sockets. Running requests get `close_deadline_s` to finish."""

@@ -79,7 +79,7 @@ def demote_expected_aborts(record: logging.LogRecord) -> bool:
     ):
         log.info("%s", error)
         return False
-    return True
+    return "timeout graceful shutdown exceeded" not in str(record.msg)
 
 
 async def start_response(

@@ -198,6 +198,26 @@ async def test_shutdown_does_not_wait_for_an_endless_response() -> None:
         writer.close()
 
 
+async def test_shutdown_fails_slow_requests_without_an_internal_error(caplog: pytest.LogCaptureFixture) -> None:
+    running = asyncio.Barrier(3)
+
+    async def stall(scope: Scope, _: Receive, send: Send) -> None:
+        if scope["path"] == "/streamed":
+            await send({"type": "http.response.start", "status": 200})
+        await running.wait()
+        await anyio.sleep_forever()
+
+    async with httpx.AsyncClient(timeout=60, trust_env=False) as client:
+        async with run_server(HttpSettings(close_deadline_s=0), app=stall) as (host, port):
+            slow, streamed = (asyncio.create_task(client.get(f"http://{host}:{port}/{to}")) for to in ("", "streamed"))
+            await running.wait()
+        found = await slow
+        with pytest.raises(httpx.RemoteProtocolError):
+            await streamed
+    assert (found.status_code, found.json()["title"], found.headers["retry-after"]) == (503, "CLOSING", "1")
+    assert not [one for one in caplog.records if one.levelname == "ERROR"]
+
+
 async def echo_client_app(scope: Scope, receive: Receive, send: Send) -> None:
     owner = scope.get("extensions", {}).get("tls", {}).get("client_cert_name")
     await PlainTextResponse(f"{scope['scheme']} {scope['client'][0]} {owner}")(scope, receive, send)
