@@ -37,7 +37,7 @@ from ..sql.overlays import Overlay
 from ..sql.service import SqlService
 from .errors import BlockedError, StaleSnapshotError
 from .lookups import LookupGuard, find_lookup_change
-from .pins import find_source_change
+from .pins import describe_failure, find_source_change
 from .range_sets import cover_windows, intersect_ranges, merge_ranges, round_up, subtract_ranges
 from .rows import ConvertedRows, convert_rows
 from .source_reader import SourceReader, covers_offsets
@@ -193,7 +193,7 @@ class _Computation:
         try:
             result = await self._sql.query(text, (), self._requester, step_zone=zone, overlays=self._below)
         except InvalidQueryError as error:
-            cause = str(error).partition("\n\nLINE ")[0]  # DuckDB's position refers to the generated statement.
+            cause = describe_failure(self._definition, error)
             raise InvalidQueryError(f"The query of the materialized view {name!r} fails: {cause}") from error
         self._warnings += result.meta.warnings
         async with aclosing(result.batches):

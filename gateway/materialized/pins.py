@@ -22,6 +22,17 @@ def list_pins(definition: ViewDefinition) -> dict[str, dict[str, str]]:
     return {definition.source: definition.pins} | {one.name: one.pins for one in definition.lookups}
 
 
+def describe_failure(definition: ViewDefinition, error: Exception) -> str:
+    """Word the error of a query. DuckDB names no column for a cast of an expression, so this lists the candidates."""
+    cause = str(error).partition("\n\nLINE ")[0].rstrip(".\n") + "."  # The position is in generated SQL.
+    if "Conversion Error" not in cause or "TRY_CAST" in cause.upper():
+        return cause
+    texts = [name for pins in list_pins(definition).values() for name, pin in pins.items() if "=string" in pin]
+    if texts and "convert string" in cause and "source column" not in cause:
+        cause += f" The query reads text from {', '.join(map(repr, texts))}."
+    return f"{cause} TRY_CAST(value AS type) gives null for such a value."
+
+
 def _describe(source: Topic, column: str) -> str:
     if (schema := source.schema) is None or column not in schema.attributes:
         return ""

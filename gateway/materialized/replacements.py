@@ -18,6 +18,7 @@ from sharding.errors import ShardingError
 from sharding.streams.runs.retention import HistoryBounds
 from sharding.topics.configs import parse_topic_schema, schema_configs
 from store.errors import InvalidQueryError, StoreError
+from store.inspection.topic_warnings import TopicWarning
 from store.model.declarations import Declaration
 from store.model.events import TIMESTAMP_MS_MIN
 from store.model.field_paths import FieldPath
@@ -34,6 +35,7 @@ from .dependents import describe_blocked
 from .lookups import carry_floors
 from .pins import list_pins, pin_names
 from .range_sets import intersect_ranges, merge_ranges, subtract_ranges
+from .step import CHANGING
 from .time_grids import compute_longest_ms, consists_of
 
 FORMER_SOURCES_MAX: Final = 256
@@ -42,7 +44,7 @@ _LOSSES: Final = {
     (AttributeType.TIMESTAMP_US, AttributeType.TIMESTAMP_NS): "year({0}) NOT BETWEEN 1678 AND 2261",
 }
 """The ways to widen a type, each with a condition for the values that it would change."""
-_CHANGING: Final = "A statement is changing its columns. If that has failed, run CREATE OR REPLACE MATERIALIZED VIEW."
+_SQL_TYPES: Final = {"long": "BIGINT", "string": "TEXT", "timestamp(us)": "TIMESTAMP", "timestamp(ns)": "TIMESTAMP_NS"}
 
 
 def check_windows(node: NodeApi, definition: ViewDefinition) -> None:
@@ -109,7 +111,7 @@ async def apply_replacement(
         if schema and not before.suspension:
             before = replace(before, lookups=await carry_floors(node, view, before))
             # The former query could otherwise write a value that the check has not seen, or extend a gap.
-            await store(replace(before, version=after.version, suspension=_CHANGING))
+            await store(replace(before, version=after.version, suspension=CHANGING))
             after = replace(after, version=after.version + 1)
         try:
             await _check_values(sql, replacement)
@@ -119,6 +121,20 @@ async def apply_replacement(
                 with suppress(ShardingError):  # The version is taken if the replacement was committed after all.
                     await store(replace(before, version=after.version))
             raise
+
+
+def list_added_columns(node: NodeApi, view: str, before: ViewDefinition) -> list[TopicWarning]:
+    """Report from when the columns that a replacement has added have values, unless all rows will have them."""
+    gaps = node.materialized.list_definitions().get(view, before).query.column_gaps
+    return [
+        TopicWarning(
+            topic=view, problem="missing", columns=[name], count=0, total=0, partition=-1, offset=-1,
+            cause=f"added {name}", affects_result=False,
+            message=f"The new column {name!r} has values from {format_timestamp_ms(ranges[-1][1])} on, and is null in"
+            f" earlier rows. To recompute them from what the source still has, drop {view!r} and create it again.",
+        )
+        for name, ranges in gaps.items() if name not in before.query.columns
+    ]  # fmt: skip
 
 
 async def _carry_gaps(node: NodeApi, view: Topic, old: StepQuery, after: ViewDefinition) -> ViewDefinition:
@@ -174,10 +190,10 @@ def _extend_schema(view: str, stored: Schema, wanted: Schema) -> Schema:
     for column, old in stored.attributes.items():
         new = kinds.pop(key := stored.key_of(column), None)
         if new is None or (new is not old and (old, new) not in _LOSSES):
-            raise InvalidQueryError(
-                f"The materialized view {view!r} keeps its rows, so OR REPLACE cannot change the column {key!r} from"
-                f" {old} to {new or 'absent'}. Cast it, or NULL, to its former type, and add another column."
-            )
+            null = f"NULL::{_SQL_TYPES.get(old, old.upper())} AS {quote_name(key)}"
+            remedy = "Cast it to its former type, and add another column." if new else f"Select `{null}` to retire it."
+            change = f"change the column {key!r} from {old} to {new}" if new else f"drop the column {key!r}"
+            raise InvalidQueryError(f"OR REPLACE keeps the rows of {view!r}, so it cannot {change}. {remedy}")
         declarations[key] = Declaration(new, path=FieldPath((key,)), column=column).text
     return Schema.of(declarations | {key: Declaration(one, path=FieldPath((key,))).text for key, one in kinds.items()})
 

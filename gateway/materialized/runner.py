@@ -20,7 +20,8 @@ from store.errors import InvalidQueryError, QueryTooLargeError, StoreError
 from ..sql.errors import DuckDbError, SqlEndedError, SqlMissingError
 from .errors import BlockedError, StaleSnapshotError
 from .lookups import LookupWaitError
-from .step import REPAIR, Step, StepContext
+from .pins import describe_failure
+from .step import CHANGING, REPAIR, Step, StepContext
 from .time_grids import find_window_end
 
 STEP_INTERVAL_S: Final = 0.8
@@ -60,11 +61,10 @@ class ViewRunner:
                 self._report("")
                 retry_s, healthy_s = STEP_INTERVAL_S, loop.time()
             except (BlockedError, SqlMissingError) as error:
-                self._report(str(error))
+                if str(error) != CHANGING or loop.time() - healthy_s >= PATIENCE_S:
+                    self._report(str(error))
             except (InvalidQueryError, QueryTooLargeError) as error:
-                # DuckDB's position refers to the generated statement.
-                cause = str(error).partition("\n\nLINE ")[0].rstrip(".\n")
-                self._report(f"The query fails: {cause}. {REPAIR}")
+                self._report(f"The query fails: {describe_failure(self._context.definition, error)} {REPAIR}")
             except _PASSING_ERRORS as error:
                 if loop.time() - healthy_s >= PATIENCE_S:
                     self._report(str(error) or type(error).__name__)

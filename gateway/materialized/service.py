@@ -107,7 +107,7 @@ class MaterializedViews:
     async def _replace(
         self, view: Topic, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
     ) -> list[TopicWarning]:
-        from .replacements import apply_replacement, plan_replacement, widen_dependents
+        from .replacements import apply_replacement, list_added_columns, plan_replacement, widen_dependents
 
         admin, before = self._node.topic_admin, self._node.materialized.list_definitions()[view.name]
         self._authorize(requester, view.name, Operation.ALTER, Operation.WRITE)
@@ -136,6 +136,7 @@ class MaterializedViews:
         edits = [(one, after.get(one)) for one in {**view.configs, **after} if after.get(one) != view.configs.get(one)]
         async with fields.apply():
             await apply_replacement(self._node, self._sql, replacement, edits)
+        notices += list_added_columns(self._node, view.name, before)
         if edits:
             for one in deletions:
                 log.log(logging.INFO if one.due_ms is None else logging.WARNING, one.message)

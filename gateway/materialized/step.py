@@ -68,6 +68,7 @@ CHECKED_WIDTH_MS_MIN: Final = 1_000
 """A range of this width is not halved because of unchecked records."""
 DIVISIBLE_S_MAX: Final = 10.0
 """The time limit for a range of several windows. A single one has the time limit of SQL."""
+CHANGING: Final = "A statement is changing its columns. If that has failed, run CREATE OR REPLACE MATERIALIZED VIEW."
 REPAIR: Final = "To continue, run CREATE OR REPLACE MATERIALIZED VIEW."
 _UPSTREAM_STATES: Final = frozenset(("missed", "skipped", "blocked", "catching_up"))
 """The warnings of a source that is a materialized view, which a step takes from the position of that."""

@@ -16,6 +16,7 @@ from ..api.node import NodeApi
 from ..api.streams import PartitionEnd, StreamApi, WatermarkDescription
 from ..api.topics import Topic
 from ..errors import ShardingError
+from ..shards.idle_advance import CATCH_UP_MS_MAX
 from ..shards.watermark_rules import TickRule
 from ..topics.configs import has_events, is_compacted, is_restoring
 
@@ -40,7 +41,7 @@ async def explain_watermark(node: NodeApi, name: str, found: WatermarkDescriptio
             ends_ms = [one.last_ms for one in await stream.list_partition_ends() if one.last_ms is not None]
     except (ShardingError, TimeoutError) as error:
         return f"The state of {name} is not available. {error}".strip()
-    return _explain_progress(topic, rule, found, max(ends_ms, default=None))
+    return _explain_progress(topic, rule, found, max(ends_ms, default=None), node.now_ms())
 
 
 def explain_lookup_wait(node: NodeApi, tables: Iterable[str]) -> str | None:
@@ -122,7 +123,9 @@ def _explain_partition(name: str, rule: TickRule, end: PartitionEnd) -> str:
     )
 
 
-def _explain_progress(topic: Topic, rule: TickRule, found: WatermarkDescription, newest_ms: int | None) -> str:
+def _explain_progress(
+    topic: Topic, rule: TickRule, found: WatermarkDescription, newest_ms: int | None, now_ms: int
+) -> str:
     """Explain a watermark that no partition holds, because all are idle or have passed the clock's bound."""
     name = topic.name
     if newest_ms is None:
@@ -133,7 +136,12 @@ def _explain_progress(topic: Topic, rule: TickRule, found: WatermarkDescription,
     seal = f"timesplit splits --seal --watermark now {'-- ' * name.startswith('-')}{name}"
     once = f" To close all windows up to now, which makes earlier events late from then on, run `{seal}`."
     if topic.is_mirror:
-        once = ""  # A mirror accepts no watermark from clients.
+        once = " A mirror's windows can be closed by hand only after its promotion."
+    if now_ms - found.watermark_ms - (rule.idle_advance_ms or 0) > CATCH_UP_MS_MAX:
+        return (
+            f"Topic {name} is idle, and its watermark is at {format_timestamp_ms(found.watermark_ms)}. A newer event"
+            f" advances it. From so far back, idle.advance.ms moves it only at the speed of the clock.{once}"
+        )
     if rule.idle_advance_ms is not None:
         return f"Topic {name} is idle, and its watermark advances after idle.advance.ms={rule.idle_advance_ms}.{once}"
     command = topics_command(

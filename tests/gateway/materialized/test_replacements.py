@@ -1,14 +1,19 @@
 """OR REPLACE adds columns and widens types, and never changes a stored value."""
 
+import asyncio
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
+from gateway.materialized.runner import PATIENCE_S, ViewRunner
+from gateway.materialized.step import CHANGING
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError
+from store.model.timestamps import format_timestamp_ms
 from tests.gateway.materialized.test_lookups import create_table
 from tests.gateway.materialized.test_step import ROWS, after_first_query, seal
-from tests.support.view_node import SUMS, view_node
+from tests.support.view_node import START_MS, SUMS, view_node
 
 pytestmark = pytest.mark.virtual_time
 
@@ -163,3 +168,55 @@ async def test_a_dependent_that_cannot_be_widened_is_named(tmp_path):
         await one.define("SELECT _ts, n::BIGINT + 1 AS m FROM w", "x")
         await advance(one, 1_000, 4, "vwx")
         assert await one.rows("m", "x") == [(0, (1 << 53) + 1), (1_000, 3)]
+
+
+async def test_a_replacement_reports_from_when_a_new_column_has_values(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS)
+        query = SUMS.replace("SELECT", "SELECT min(n) AS low,")
+        assert await one.define(query) == []
+        await advance(one, 0, 1)
+        (notice,) = await one.define(query := query.replace("SELECT", "SELECT max(n) AS top,"))
+        assert (notice.columns, notice.affects_result) == (["top"], False)
+        assert format_timestamp_ms(START_MS + 1_000) in notice.message
+        assert await one.define(query) == []
+        await advance(one, 1_000, 2)
+        assert await one.rows("top") == [(0, None), (1_000, 2)]
+        await one.execute("DROP MATERIALIZED VIEW v")
+        await one.define(query)
+        await one.catch_up()
+        assert await one.rows("top") == [(0, 1), (1_000, 2)]
+
+
+async def test_the_remedy_for_a_dropped_column_suits_every_type(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define("SELECT _ts, s, n, x, n > 0 AS b, _ts AS us, _ts::TIMESTAMP::TIMESTAMP_NS AS ns, 1 k FROM t")
+        query = "FROM t SELECT _ts, 1 k"
+        for _ in range(6):
+            with pytest.raises(InvalidQueryError, match="cannot drop") as raised:
+                await one.define(query)
+            query += ", " + str(raised.value).split("`")[1]
+        await one.define(query)
+
+
+async def test_a_failed_cast_names_its_input_and_a_remedy(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(query := "SELECT _ts, CAST(replace(s, ' OZ', '') AS DOUBLE) AS oz FROM t")
+        await advance(one, 0, {"s": "6/3.9 OZ"}, "")
+        with pytest.raises(InvalidQueryError, match=r"'s'.*TRY_CAST"):
+            await one.query('FROM "v.__current"')
+        await one.define(query.replace("CAST", "TRY_CAST"))
+        await advance(one, 1_000, {"s": "2 OZ"})
+        assert await one.rows("oz") == [(0, None), (1_000, 2)]
+
+
+async def test_a_change_of_columns_counts_as_blocked_only_if_it_does_not_finish(tmp_path, caplog):
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS)
+        old, topic_id = one.make_context().definition, one.node.topics.get("v").topic_id
+        await one.node.materialized.replace(topic_id.bytes, replace(old, version=old.version + 1, suspension=CHANGING))
+        task = asyncio.create_task(ViewRunner(one.make_context(), topic_id, "v", one.node.now_ms).run())
+        for is_blocked in (False, True):
+            await asyncio.sleep(0.9 * PATIENCE_S)
+            assert ("is blocked" in caplog.text) == (await one.position()).is_blocked == is_blocked
+        task.cancel()

@@ -135,7 +135,7 @@ async def test_statements_never_touch_an_ordinary_topic_or_change_the_shape_of_r
             with pytest.raises(error):
                 await one.execute(text)
         for query in (ROWS, SUMS.replace("1 second", "1 hour"), SUMS.replace("sum(n)", "max(s)")):
-            with pytest.raises(InvalidQueryError, match="cannot change"):
+            with pytest.raises(InvalidQueryError, match=r"cannot (change|drop)"):
                 await one.define(query)
         await one.define(SUMS, "v WITH (delay.ms = 7)")
         await one.execute(f"CREATE OR REPLACE MATERIALIZED VIEW V WITH ('retention.ms' = '5') AS {SUMS};")

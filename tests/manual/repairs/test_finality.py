@@ -66,7 +66,7 @@ def test_the_suggested_idle_time_keeps_the_lateness_of_a_replay(site):
     assert [stream.get("lateness")[one] for one in ("event_count", "late_count")] == [2, 0]
 
 
-@pytest.mark.parametrize("remedy", ["seal", pytest.param("advance", marks=pytest.mark.evidence)])
+@pytest.mark.parametrize("remedy", ["seal", "old", pytest.param("advance", marks=pytest.mark.evidence)])
 def test_the_remedies_for_an_idle_source_close_the_last_window(site, remedy):
     def query(text):
         return stream.node.post_json("/api/v1/sql", {"q": text})["rows"]
@@ -75,9 +75,10 @@ def test_the_remedies_for_an_idle_source_close_the_last_window(site, remedy):
         return query(f"FROM information_schema.materialized_views WHERE source = '{remedy}'")[0]["waiting_for"] or ""
 
     stream = Stream(site, remedy, {"n": "long"})
-    stream.send(200_000)
+    stream.send(100 * HOUR_MS if remedy == "old" else 200_000)
     select = f"SELECT date_trunc('minute', _ts) AS began, count(*) AS n FROM {remedy} GROUP BY began"
     query(f"CREATE MATERIALIZED VIEW {remedy}_counts AS {select}")
     wait_until(lambda: "is idle" in read_reason())
-    stream.follow(read_reason(), "--seal" if remedy == "seal" else "idle.advance.ms")
+    assert ("topics alter" in read_reason()) == (remedy != "old")
+    stream.follow(read_reason(), "--seal" if remedy != "advance" else "idle.advance.ms")
     wait_until(lambda: query(f"SELECT n FROM {remedy}_counts") == [{"n": 1}], deadline_s=90)
