@@ -82,8 +82,7 @@ def _make_row(topic: TopicProgress) -> dict[str, object]:
         "topic": topic.name,
         "state": next((name for name, applies in states.items() if applies), "caught up"),
         "partitions": len(topic.positions or topic.ends) or None,
-        "offsets": topic.copied_count,
-        "bytes": topic.copied_bytes,
+        "offsets": topic.count_offsets(),
         "lag": topic.lag if topic.ends and topic.positions else None,
         "problem": topic.problem or topic.delay or None,
     }

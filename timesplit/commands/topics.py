@@ -49,7 +49,7 @@ def list_topics(address: NodeTarget, *, is_json: bool) -> None:
         show_json(found)
         return
     rows = [{**topic, "records": _count_offsets(topic["offsets"])} for topic in get_rows(found, "topics")]
-    rows = [{**row, "kind": _format_kind(row)} for row in rows]
+    rows = [{**row, "kind": _format_kind(row), "configs": _summarize_configs(row)} for row in rows]
     kind = ["kind"] if any(row["kind"] != "topic" for row in rows) else []
     show_table(rows, ["name", *kind, "partitions", "replication_factor", "records", "configs"])
     if sys.stdout.isatty() and any(row["records"] for row in rows):
@@ -308,6 +308,15 @@ def delete(topic: str, address: NodeTarget, *, is_json: bool) -> None:
 
 
 command.add_command(propose.command)
+
+
+def _summarize_configs(topic: Row) -> object:
+    """Leave the settings that a mirror has copied from Kafka to `describe`, except for those that delete records."""
+    if not topic.get("mirror") or not topic.get("configs"):
+        return topic.get("configs")
+    configs, source = cast("Row", topic["configs"]), cast("Row", cast("Row", topic["mirror"])["source"])
+    copied = {**cast("Row", source["settings"]), "cleanup.policy": "delete", "retention.bytes": "-1"}
+    return {name: value for name, value in configs.items() if name == "retention.ms" or value != copied.get(name)}
 
 
 def _format_kind(topic: Row) -> str:

@@ -73,6 +73,7 @@ class TopicDiscovery:
             elif retries_stopped and topic.problem and not topic.is_diverged:
                 topic.problem, topic.is_resumed = "", True
             topic.is_promoted, topic.is_checked, self.topics[name] = is_promoted, False, topic
+            topic.logs = target.offsets if target and target.mirror else ()
             if target is not None and (source is not None or name not in described.delays):
                 topic.problem = find_conflict(self._cluster_id, source, target) or topic.problem
             elif target is None and not self.creates_topics:
@@ -119,6 +120,7 @@ class TopicDiscovery:
             return []
         topic.is_resumed = False
         own_starts = {index: one[0] for index, one in enumerate(target.offsets) if one is not None}
+        topic.logs = [(max(starts[key], own_starts.get(key[1], 0)), topic.positions.get(key, 0)) for key in topic.ends]
         return [
             (key, MirrorLoad(topic.target_id, key[1], at, max(at, starts[key]), log_start=starts[key]))
             for key, at in topic.positions.items()

@@ -1,6 +1,6 @@
 """The progress of one mirrored topic. None of it is stored: a new process derives it from the two clusters."""
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 from uuid import UUID
@@ -57,8 +57,8 @@ class TopicProgress:
     # Only for a compacted topic: the source keeps all uncopied tombstones for this long after `safe_since_ms`.
     tombstone_retention_ms: int | None = None
     safe_since_ms: int = 0
-    copied_count: int = 0
-    copied_bytes: int = 0
+    # The start and end of each log here at the last discovery, or None if no replica responded.
+    logs: Sequence[tuple[int, int] | None] = ()
     unmarked_bytes: int = 0
     step_count: int = 0
 
@@ -69,6 +69,11 @@ class TopicProgress:
     @property
     def lag(self) -> int:
         return sum(max(0, end - self.positions.get(key, end)) for key, end in self.ends.items())
+
+    def count_offsets(self) -> int | None:
+        """Count the offsets that the topic has here, whichever process has copied them."""
+        logs = [(*one, self.positions.get((self.name, index), 0)) for index, one in enumerate(self.logs) if one]
+        return sum(max(one) - one[0] for one in logs) if logs and all(self.logs) else None
 
     def accept(self, result: MirrorResult) -> bool:
         """Return whether a request to the node has succeeded, and otherwise record its error."""

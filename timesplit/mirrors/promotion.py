@@ -50,6 +50,7 @@ def promote_by_force(target: MirrorTarget, pattern: re.Pattern[str]) -> list[Top
     for name, found in sorted(listed.items()):
         if found.mirror is not None and pattern.fullmatch(name):
             topics.append(topic := TopicProgress(name, is_promoted=found.mirror.source.promoted_ms is not None))
+            topic.logs = found.offsets
             if not topic.is_promoted:
                 by_cluster.setdefault(found.mirror.source.cluster_id, []).append(name)
     if len(by_cluster) > 1:

@@ -135,8 +135,6 @@ class RecordTransfer:
                 continue
             topic.move(key, result.end_offset)
             if result.end_offset > load.offset:
-                topic.copied_count += min(result.end_offset, load.end_offset) - load.offset
-                topic.copied_bytes += len(load.content)
                 topic.unmarked_bytes += len(load.content)
                 topic.step_count += 1
         lane.loads, lane.results = {}, None

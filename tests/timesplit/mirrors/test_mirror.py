@@ -424,3 +424,17 @@ async def test_the_command_shows_lag_and_ends_cleanly_on_sigterm(tmp_path):
             process.terminate()
             await process.communicate()
         assert process.returncode == 0
+
+
+@pytest.mark.parametrize("flags", [(), ("--force",)])
+async def test_reports_count_earlier_copies_and_the_list_omits_copied_settings(tmp_path, flags):
+    async with clusters(tmp_path, "t") as (pair, _):
+        pair.kafka.topics["t"].logs[0].start = 3
+        for words in ("run", "--once"), ("run", "--once"), ("promote", *flags), ("run", "--once"):
+            assert not await pair.mirror(*words)
+            assert pair.rows["t"]["offsets"] == 7
+            listed = (await pair.command("topics", "list")).stdout
+            assert re.findall(r"[a-z.]+\.[a-z]+", listed) == ["retention.ms"]
+        assert "max.message.bytes" in (await pair.command("topics", "list", "--json")).stdout
+        await pair.nodes.configure("t", {"max.message.bytes": "54321"})
+        assert "54321" in (await pair.command("topics", "list")).stdout
