@@ -5,6 +5,10 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import expect
 
+from tests.support.polling import wait_until
+
+from .sample_node import BEGIN_MS
+
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
 
 CREATE = """CREATE OR REPLACE MATERIALIZED VIEW sums AS
@@ -69,3 +73,21 @@ def test_lag_and_gaps_are_shown_and_impossible_actions_are_not(sql, open_page, t
         page.click(f"#own button:text-is('{part}')")
         expect(page.locator("#below")).to_contain_text(text)
         expect(page.locator("#below button")).to_have_count(0)
+
+
+def test_the_source_keeps_its_key_and_undeclared_fields(create_topic, sql, filled, open_page):
+    create_topic("sales")
+    value = {"paid": 0.1 + 0.2, "shop": {"id": 2**60 + 1}, "note": "cash"}
+    filled.post_json("/api/v1/topics/sales/records", {"records": [{"key": "k", "timestamp": BEGIN_MS, "value": value}]})
+    sql(CREATE.format("sum(paid)").replace("trades", "sales"))
+    page = open_page("#/stream?topic=sales")
+    expect(page.get_by_role("gridcell")).to_contain_text(["≈0.3", "k", f"shop.id={2**60 + 1} note=cash"])
+
+
+def test_the_time_of_a_window_is_shown_once_and_each_group_has_a_line(sql, open_page):
+    sql(CREATE.format("symbol, max(_ts) AS latest, count(*)") + ", symbol")
+    wait_until(lambda: sql("FROM sums LIMIT 1"))
+    page = open_page("#/stream?topic=sums")
+    expect(page.get_by_role("gridcell", name="·").first).to_be_visible()
+    expect(page.get_by_role("columnheader")).to_have_text(["began, UTC", "symbol", "latest", "n", "partition · offset"])
+    expect(page.locator("button.series")).to_have_count(len(sql("SELECT DISTINCT symbol FROM sums")))

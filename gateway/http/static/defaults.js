@@ -13,16 +13,16 @@ const SAMPLE_SIZE = 200, MAX_STRING_COLUMNS = 20;
 const SAMPLES = { long: 1, double: 21.5, boolean: true, string: "a", timestamp: "2026-01-05T09:30:00Z" };
 
 /**
- * Return the attribute to group by: the host of measurements, or the one that equals the key of the newest records. It
- * must have few values. Otherwise return "".
+ * Return the attribute to group by: the host of measurements, a materialized view's only string, or the one that equals
+ * the key of the newest records. It must have few values. Otherwise return "".
  */
 export async function guessKeyAttribute(request, { path, topic, count }) {
   const texts = Object.entries(topic.columns ?? {}).filter(([, kind]) => kind === "string").map(([name]) => name).slice(0, MAX_STRING_COLUMNS);
-  if (!texts.length || count <= SAMPLE_SIZE) return "";
+  if (!texts.length || count <= (topic.is_materialized ? 0 : SAMPLE_SIZE)) return "";
   const params = new URLSearchParams({ format: "json", order: "-time", limit: SAMPLE_SIZE, columns: ["_key", ...texts.map(quoteName)].join() });
   const found = await request.run(`${path} ${params}`, (signal) => callApi(`${path}/events?${params}`, { signal, isRecorded: false }));
   if (!found) return undefined;
-  const isKey = (name) => (name === "host" && hasMeasurements(topic)) || found.rows.every((row) => row[name] !== null && row[name] === row._key);
+  const isKey = (name) => (topic.is_materialized && texts.length === 1) || (name === "host" && hasMeasurements(topic)) || found.rows.every((row) => row[name] !== null && row[name] === row._key);
   return texts.find((name) => isKey(name) && new Set(found.rows.map((row) => row[name])).size <= MAX_SERIES) ?? "";
 }
 

@@ -25,6 +25,18 @@ export async function fetchRecord(topic, target, signal) {
 /** Keep each number as it is written, since JavaScript would round large ids and nanosecond timestamps. */
 const keepDigits = (_, value, context) => (typeof value === "number" && context?.source ? JSON.rawJSON(context.source) : value);
 
+/** List the fields of a JSON value that no attribute covers, as pairs of a path and a text. */
+export function listUndeclaredFields(value, { columns, declarations }) {
+  const isObject = (one) => one !== null && Object.getPrototypeOf(one) === Object.prototype, names = Object.keys({ ...columns, ...declarations });
+  const list = (object, prefix) => Object.entries(object).filter(([name, one]) => one !== null && !names.includes(prefix + name) && !names.includes(`payload.${prefix}${name}`))
+    .flatMap(([name, one]) => (isObject(one) ? list(one, `${prefix}${name}.`) : [[prefix + name, typeof one === "string" ? one : JSON.stringify(one)]]));
+  try {
+    return /^\s*\{/.test(value) ? list(JSON.parse(unwrapPayload(value), keepDigits), "") : [];
+  } catch {
+    return [];
+  }
+}
+
 function pretty(text) {
   try {
     return JSON.stringify(JSON.parse(text, keepDigits), null, 2);

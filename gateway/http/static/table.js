@@ -1,10 +1,10 @@
 // The table of records in the selected range, either as a fixed snapshot or as a live tail.
 
 import { updateView, view, viewUrl } from "./url_state.js";
-import { downloadQuery, quoteName } from "./api.js";
+import { callApi, downloadQuery, quoteName } from "./api.js";
 import { pointAt } from "./axis.js";
 import { closeMenu, make, render, toggleGroup } from "./dom.js";
-import { drawRecord, fetchRecord } from "./record.js";
+import { drawRecord, fetchRecord, listUndeclaredFields } from "./record.js";
 import { RecordColumns } from "./record_columns.js";
 import { RecordPager } from "./records.js";
 import { VirtualTable } from "./virtual_table.js";
@@ -12,7 +12,7 @@ import { Tail } from "./tail.js";
 import { formatNumber, pluralize } from "./format.js";
 import { isWritable } from "./mirrors.js";
 
-const POSITION_COLUMNS = ["_ts", "_partition", "_offset"], FORMATS = ["csv", "json", "parquet", "arrow"];
+const POSITION_COLUMNS = ["_ts", "_partition", "_offset"], FORMATS = ["csv", "json", "parquet", "arrow"], SAMPLED_VALUES = 10;
 const TEXT_NOT_FOUND = "No records match. Avro and Protobuf values are searched as bytes, so filter them by an attribute.";
 const recordId = (row) => `${row._ts}-${row._partition}-${row._offset}`;
 
@@ -23,7 +23,7 @@ export function queryColumns(topic) {
 
 export class RecordTable {
   #head = make("div.line"); #grid = make("div.panel.table"); #detail = make("section.detail", { "aria-label": "record", hidden: true });
-  #rows; #source = null; #context = null; #queryKey = null; #newer = 0; #lateCount = 0; #columns = null; #isDisconnected = false; #onFail;
+  #rows; #source = null; #context = null; #queryKey = null; #newer = 0; #lateCount = 0; #columns = null; #isDisconnected = false; #onFail; #sample = {};
 
   constructor(container, onFail) {
     this.#onFail = onFail;
@@ -51,7 +51,9 @@ export class RecordTable {
     this.#newer = 0;
     this.#columns = new RecordColumns(context.topic);
     this.#source?.close();
-    const shared = { ...params, columns: queryColumns(context.topic).join() };
+    if (view.tail || windows.some((one) => one.count)) this.#sampleValues().catch(this.#onFail);
+    this.#sample.loadValues = () => { this.#sample.hasUndeclared = true; this.#queryKey = null; this.show(this.#context, { windows, asOf, params, queryKey, lateCount }); };
+    const shared = { ...params, columns: [...new Set([...queryColumns(context.topic), "_key", ...(this.#sample.hasUndeclared ? ["_value"] : [])])].join() };
     this.#source = view.tail
       ? new Tail({ topic: context.topic, params: shared, onRows: (count) => this.#onNewRows(count), onConnectionChange: (isDisconnected) => { this.#isDisconnected = isDisconnected; this.#drawHeader(); } })
       : new RecordPager({ path: context.path, windows, asOf, params: shared, onRows: (rows) => this.#fill(rows), onFail: this.#onFail });
@@ -67,7 +69,16 @@ export class RecordTable {
 
   step(by) { this.#rows.choose(this.#rows.chosen + by); }
 
-  close() { this.#source?.close(); }
+  close() { this.#sample = {}; this.#source?.close(); }
+
+  /** Values can be large, so a topic with attributes loads them only if its newest ones have further fields. */
+  async #sampleValues() {
+    const { topic, path } = this.#context, names = Object.keys(topic.columns), key = [path, names].join();
+    if (key === this.#sample.key || !names.length) return;
+    this.#sample = { key };
+    const { rows } = await callApi(`${path}/events?format=json&strict=false&columns=_value&order=-time&limit=${SAMPLED_VALUES}`, { isRecorded: false });
+    if (key === this.#sample.key && rows.some((row) => listUndeclaredFields(row._value, topic).length)) this.#sample.loadValues();
+  }
 
   #fill(newRows = []) {
     const empty = view.tail ? "No events yet. New events appear here automatically." : view.find ? TEXT_NOT_FOUND : view.where || view.late ? "No records match." : "No records in this range.";
