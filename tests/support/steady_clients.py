@@ -15,6 +15,8 @@ class Writer(threading.Thread):
     A value is `template` with its number filled in. `rate` limits the records per second.
     """
 
+    linger_ms = 5
+
     def __init__(
         self,
         servers: str,
@@ -34,8 +36,17 @@ class Writer(threading.Thread):
         self.sent = 0
         self.is_stopping = threading.Event()
         self._producer = Producer(
-            {"bootstrap.servers": servers, "enable.idempotence": True, "acks": "all", "linger.ms": 5, "log_level": 0}
+            {
+                "bootstrap.servers": servers,
+                "enable.idempotence": True,
+                "acks": "all",
+                "linger.ms": self.linger_ms,
+                "log_level": 0,
+            }
         )
+
+    def make_record(self, number: int) -> dict:
+        return {"value": self._template % number}
 
     def _on_delivery(self, error: KafkaError | None, message) -> None:
         if error is not None:
@@ -48,8 +59,8 @@ class Writer(threading.Thread):
     def run(self) -> None:
         started = time.monotonic()
         while not self.is_stopping.is_set():
-            value, partition = self._template % self.sent, self.sent % self._partition_count
-            self._producer.produce(self.topic, value, partition=partition, on_delivery=self._on_delivery)
+            record, partition = self.make_record(self.sent), self.sent % self._partition_count
+            self._producer.produce(self.topic, **record, partition=partition, on_delivery=self._on_delivery)
             self.sent += 1
             if self._rate is None:
                 self._producer.poll(RATE_PAUSE_S)

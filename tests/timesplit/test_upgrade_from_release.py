@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import ssl
 from pathlib import Path
 
 import httpx
@@ -29,6 +30,7 @@ pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
 
 START_MS = 1_767_605_400_000
 ROWS_PER_STEP = 20
+UNUSED_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # httpx would load all CA certificates for each request.
 # These calls need damage, a backlog, a bucket, workers, a leader change or the new format. For them, only
 # `tests/sharding/runtime/test_declared_calls.py` compares the bytes.
 NOT_PROVOKED = {
@@ -46,7 +48,8 @@ def call(node, method, path, body=None, **query):
 
     def is_served():
         url = f"http://{node.http}/api/v1/{path}"
-        responses.append(httpx.request(method, url, json=body, params=query, follow_redirects=True, timeout=120))
+        options = {"follow_redirects": True, "timeout": 120, "verify": UNUSED_TLS}
+        responses.append(httpx.request(method, url, json=body, params=query, **options))
         return responses[-1].status_code != httpx.codes.SERVICE_UNAVAILABLE
 
     wait_until(is_served, what=path)
