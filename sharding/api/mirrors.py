@@ -6,8 +6,6 @@ from uuid import UUID
 
 import msgspec
 
-from .topics import Topic
-
 MIRROR_MIN_FORMAT: Final = 9
 MIRROR_BEHIND_MS: Final = 15_000
 LOADS_MAX: Final = 10_000
@@ -87,7 +85,7 @@ class MirrorResults(msgspec.Struct, frozen=True):
 class MirrorsApi(Protocol):
     """Any node serves these operations, and all may be repeated."""
 
-    def find_state(self, topic: Topic) -> MirrorState | None: ...
+    def find_state(self, topic_id: UUID) -> MirrorState | None: ...
     async def follow(self, name: str, request: MirrorRequest) -> None: ...
     async def load(self, items: Sequence[MirrorLoad | MirrorMark]) -> MirrorResults: ...
     async def promote(self, name: str, ends: Sequence[int]) -> None: ...

@@ -5,13 +5,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
+from uuid import UUID
 
 from msgspec.structs import replace
 
 from store.model.events import TIMESTAMP_MS_MIN
 
 from ..api.mirrors import MirrorLoad, MirrorMark, MirrorRecord, MirrorRequest, MirrorResult, MirrorResults, MirrorState
-from ..api.topics import NewTopic, Topic, TopicAdminApi
+from ..api.topics import NewTopic, TopicAdminApi
 from ..cluster.catalog_commands import ChangeMirror, RecordCatchUps
 from ..cluster.metadata_changes import MetadataChanges
 from ..cluster.shard_access import ShardAccess
@@ -32,8 +33,8 @@ class MirrorService:
         self._admin = admin
         self._submit = partial(changes.submit, may_repeat=True)
 
-    def find_state(self, topic: Topic) -> MirrorState | None:
-        if (record := self._catalog.topics.get(topic.topic_id.bytes)) is None or record.mirror is None:
+    def find_state(self, topic_id: UUID) -> MirrorState | None:
+        if (record := self._catalog.topics.get(topic_id.bytes)) is None or record.mirror is None:
             return None
         return MirrorState(record.mirror, self._catalog.caught_up_ms.get(record.topic_id))
 

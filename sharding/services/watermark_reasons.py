@@ -55,7 +55,7 @@ def awaits_mirror(node: NodeApi, name: str) -> bool:
     topic = node.topics.find(name)
     view = node.materialized.list_definitions().get(name) if topic and topic.is_materialized else None
     names = (*view.topics, *view.indirect_sources, *view.lookup_sources) if view else (name,)
-    states = (node.mirrors.find_state(one) for one in map(node.topics.find, names) if one and one.is_mirror)
+    states = (node.mirrors.find_state(one.topic_id) for one in map(node.topics.find, names) if one and one.is_mirror)
     return any(one and one.caught_up_ms is None for one in states)
 
 
@@ -88,7 +88,7 @@ def _explain_settings(topic: Topic, rule: TickRule) -> str | None:
 
 
 def _explain_mirror(node: NodeApi, topic: Topic) -> str | None:
-    state = node.mirrors.find_state(topic) if topic.is_mirror else None
+    state = node.mirrors.find_state(topic.topic_id) if topic.is_mirror else None
     if state is None or node.now_ms() - (at_ms := state.caught_up_ms or 0) < MIRROR_BEHIND_MS:
         return None
     progress = f"was last caught up at {format_timestamp_ms(at_ms)}" if at_ms else "has not caught up yet"

@@ -9,7 +9,7 @@ from .telemetry import MetricSample
 
 def collect_mirror_metrics(node: Node) -> Iterator[MetricSample]:
     for topic in node.topics.all():
-        state = node.mirrors.find_state(topic) if topic.is_mirror else None
+        state = node.mirrors.find_state(topic.topic_id) if topic.is_mirror else None
         if state is None or node.partitions.get_leader(topic, 0)[0] != node.node_id:
             continue
         progress_ms = node.catalog.backlog_ms.get(topic.topic_id.bytes, state.source.since_ms)

@@ -55,7 +55,7 @@ class ErasureEndpoints:
         """Erase the records of a key."""
         body = await self.admission.read_json(request, ErasureWanted)
         topic, key = request.path_params["topic"], _parse_key(body)
-        mirror = self.mirrors.find_state(self.topics.get(topic))  # raises UnknownTopicError
+        mirror = self.mirrors.find_state(self.topics.get(topic).topic_id)  # raises UnknownTopicError
         await self.parts.note_erasure(topic)
         if body.key is None or self.key_eraser is None:
             found = await self.erasures.erase(topic, key)

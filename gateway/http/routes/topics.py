@@ -102,7 +102,7 @@ async def describe_topic(node: NodeApi, topic: Topic, requester: Requester) -> d
 def _topic_json(node: NodeApi, topic: Topic, requester: Requester) -> dict[str, object]:
     schema = topic.schema
     may_describe_configs = node.access.is_allowed(requester, Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, topic.name)
-    if (mirror := msgspec.to_builtins(node.mirrors.find_state(topic))) and not may_describe_configs:
+    if (mirror := msgspec.to_builtins(node.mirrors.find_state(topic.topic_id))) and not may_describe_configs:
         mirror["source"]["settings"] = {}
     return {
         "name": topic.name,

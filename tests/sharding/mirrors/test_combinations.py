@@ -102,6 +102,6 @@ async def test_a_recovered_mirror_continues_at_its_end_and_must_catch_up_again(t
     async with WiredNodes(tmp_path) as nodes:
         node = await nodes.start(3)
         assert await read_topic(node, "t") == ROWS[:2]
-        assert node.mirrors.find_state(node.topics.get("t")).caught_up_ms is None
+        assert node.mirrors.find_state(node.topics.get("t").topic_id).caught_up_ms is None
         await node.mirrors.load([make_load(node.topics.get("t").topic_id, 0, 8, 12, ROWS)])
         assert await read_topic(node, "t") == ROWS

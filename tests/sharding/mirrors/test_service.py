@@ -108,7 +108,7 @@ async def test_only_loads_change_a_mirror_until_it_is_promoted():
         await node.topic_admin.set_topic_configs("t", {"recovery.ms": "20000"})
         await node.mirrors.promote("t", [0])
         await node.mirrors.promote("t", [1])
-        assert node.mirrors.find_state(topic).source.promoted_ends == (0,)
+        assert node.mirrors.find_state(topic.topic_id).source.promoted_ends == (0,)
         assert "promoted" in (await send(cluster, make_load(topic.topic_id, 0, 0, 1)))[0].error
         check_producible(node.topics.get("t"))
         await cluster[1].append("t", b"{}", ts=(now_ms := node.now_ms()))
