@@ -60,9 +60,11 @@ class StepBudget:
         is_overhead = 2 * width_ms <= before_ms + 1 and duration_s > max(
             TARGET_S, before_s * (1 + width_ms / before_ms) / 2
         )
+        # One window cannot be halved, so only a step of two shows whether its time is overhead.
+        is_overhead |= width_ms >= 2 * self.width_ms and duration_s > TARGET_S
         self.overhead_s = duration_s if is_overhead else min(duration_s, self.overhead_s)
         self.previous = width_ms, duration_s
-        load = duration_s / (TARGET_S + 1.5 * self.overhead_s)
+        load = 0.5 if is_overhead else duration_s / (TARGET_S + 1.5 * self.overhead_s)
         # A slow range is at least halved, because the effect of a smaller change would be lost in noise.
         factor = 1 / max(size_bytes / TARGET_BYTES, max(load, 2) if load > 1 else load, 1 / GROWTH_MAX)
         width_ms = ceil(width_ms * factor)
