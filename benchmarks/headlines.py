@@ -22,6 +22,7 @@ COMMANDS: Mapping[str, str] = {
     "sql": "benchmarks against_questdb --runs 21",
     "postgres": "benchmarks postgres_wire --parts queries fetch",
     "inserts": "benchmarks inserts",
+    "study": "benchmarks study --late 0",
     "loading": "benchmarks load_rate --rows 3000000",
     "cep-quix": "benchmarks against_quix --events 300000",
     "cep-latency": "benchmarks cep_latency --seconds 120 --tick-ms 250",
@@ -41,6 +42,7 @@ COMMANDS: Mapping[str, str] = {
     " --memory-bytes-max 1073741824 --states sealed --runs 5 --index",
     "uncached-history": "benchmarks uncached_history",
     "materialized-views": "benchmarks materialized_views --parts backfill mix latency --rounds 3 --seconds 30",
+    "current-rows": "benchmarks materialized_views --parts current",
     "scale-out": "benchmarks scale_out --rounds 1 --events 6000000",
 }
 
