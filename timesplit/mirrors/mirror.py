@@ -21,7 +21,7 @@ from ..clients.node_client import ClientError, NodeClient, RetriableError
 from .brokers import SourceUnavailableError
 from .comparison import TailComparer
 from .discovery import TopicDiscovery
-from .groups import OFFSET_DIFFERS, copy_groups
+from .groups import OFFSET_DIFFERS, copy_groups, find_unmoved_groups
 from .progress import Sample, TopicProgress, take_results
 from .risks import LossPolicy, stop_diverged
 from .source import Offsets, Source
@@ -69,6 +69,7 @@ class Mirror(ExitStack):
             self.push(stack.pop_all())
         self.topics: Mapping[str, TopicProgress] = self._discovery.topics
         self._observer = observer
+        self._promoted_commits: dict[str, Offsets] = {}
         self._comparer = TailComparer(self._source, client, kafka)
         self._transfer = RecordTransfer(self._source, self._target, self.topics, self.losses, self._threads)
         self._next_round_s = self._next_discovery_s = 0.0
@@ -90,7 +91,7 @@ class Mirror(ExitStack):
             if groups is None and time.monotonic() >= next_groups_s:
                 before, scope = scope, (next_groups_s // ALL_GROUPS_S, [one.target_id for one in self.topics.values()])
                 copied = copied if scope == before else {}
-                groups = self._threads.submit(self._copy_groups, self._list_positions(), copied)
+                groups = self._threads.submit(self._copy_groups, self._list_positions(), self._list_promoted(), copied)
 
     def catch_up(self, *, is_promotion: bool = False) -> None:
         """Copy up to the current ends, or up to a transaction that stays open. A topic that is stuck gets a problem."""
@@ -116,11 +117,17 @@ class Mirror(ExitStack):
 
     def copy_groups(self) -> dict[str, str]:
         """Copy the group offsets of the healthy mirrors, and return the reason for each group that still differs."""
-        return retry.call_with_retry("copying groups", lambda: self._copy_groups(self._list_positions(), {}), _OUTAGES)
+        ends, promoted = self._list_positions(), self._list_promoted()
+        return retry.call_with_retry("copying groups", lambda: self._copy_groups(ends, promoted, {}), _OUTAGES)
 
-    def _copy_groups(self, ends: Offsets, copied: dict[str, object]) -> dict[str, str]:
+    def _copy_groups(self, ends: Offsets, promoted: set[TopicPartition], copied: dict[str, object]) -> dict[str, str]:
+        source, kafka = self._group_source, self._group_kafka
         with retry.limit_retries(lambda _, waited_s: waited_s >= BUSY_S):
-            return copy_groups(self._group_source, self._group_kafka, ends, copied) if ends else {}
+            reasons = copy_groups(source, kafka, ends, copied) if ends else {}
+            return reasons | (find_unmoved_groups(source, kafka, promoted, self._promoted_commits) if promoted else {})
+
+    def _list_promoted(self) -> set[TopicPartition]:
+        return {key for one in self.topics.values() if one.is_promoted for key in one.ends}
 
     def _list_positions(self) -> Offsets:
         active = (one for one in self.topics.values() if one.is_active)

@@ -399,6 +399,23 @@ async def test_only_quiet_topics_are_promoted_and_a_forgotten_producer_is_report
         await pair.command("insert", "open", '{"n": 1}')
 
 
+async def test_a_group_that_commits_in_kafka_after_the_promotion_is_reported_and_not_copied(tmp_path):
+    async with clusters(tmp_path, "orders") as (pair, kafka):
+        for group in ("idle", "forgotten", "rewound"):
+            kafka.commit(group, "orders", 0, 5)
+        await pair.once()
+        await pair.mirror("promote")
+        kafka.commit("forgotten", "orders", 0, 7)
+        kafka.commit("new", "orders", 0, 1)
+        await pair.once()
+        assert json.loads(pair.result.stdout)["differing_groups"].keys() == {"forgotten", "new"}
+        async with pair.follow() as follower:
+            await pair.nodes.until(lambda: "'forgotten'" in " ".join(follower.warnings))
+            kafka.commit("rewound", "orders", 0, 2)
+            await pair.nodes.until(lambda: "'rewound'" in " ".join(follower.warnings))
+        assert not any("'idle'" in one for one in follower.warnings)
+
+
 async def test_force_promotes_the_mirrors_of_one_source_cluster_at_a_time(tmp_path):
     async with clusters(tmp_path, "a.b", "a-b", "c") as (pair, kafka):
         await pair.once(topics=r"a\.b|c")
