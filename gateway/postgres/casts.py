@@ -52,7 +52,13 @@ def cast_column(column: Column, actual: PgType, described: PgType) -> Column:
     if (target := _ARROW_TYPES.get(described.oid, column.type)) == column.type:
         return column
     if pa.types.is_floating(target) and actual is types.NUMERIC:
+        exact = column
         column = column.cast(pa.string()).cast(pa.float64())  # Arrow's direct cast does not round correctly.
+        if not getattr(exact.type, "scale", 0):
+            sizes = np.abs(get_numbers(column, "f8"))
+            large = pa.array((sizes >= 2.0**53) & (sizes <= 2.0**63))
+            if exact.filter(large).to_pylist() != column.filter(large).to_pylist():
+                raise ValueError("an integer beyond 2^53 would be rounded")
     cast = column.cast(target, safe=described is not types.TIME)
     if described is types.FLOAT4 and not cast.cast(pa.string()).equals(column.cast(pa.string())):
         raise ValueError("a value would lose digits")

@@ -292,7 +292,8 @@ def _rewrite_type(node: Json) -> bool:
 
 def _rewrite_cast(node: Json, *, is_postgresql: bool) -> bool:
     kind, child = _get_cast_type(node), get_node(node, "child")
-    if kind == "name" and is_postgresql:
+    inner = get_nodes(get_node(node, "type_expr"), "children")[:1] if kind == "list" else []
+    if is_postgresql and "name" in {kind, *(get_text(one, "type_name").lower() for one in inner)}:
         node["is_name"] = True  # Its type becomes VARCHAR, and a rule cuts it.
     if kind in _TEXT_TYPES:
         return _show_name(child) or _show_found_name(child)

@@ -59,9 +59,16 @@ def _get_size(cast: Call) -> int | None:
     return next(map(get_integer, get_nodes(get_node(cast.node, "type_expr"), "children")), None)
 
 
+def _cut_name(call: Call) -> str | None:
+    if "is_name" not in call.node or call.draft.listings:  # In the catalog, a topic's name may exceed 63 bytes.
+        return None
+    cut = "decode(unhex(regexp_extract(hex({}), '^((?:..){{0,63}})(?:[^89AB]|$)', 1)))".format
+    if call.name == "::LIST":
+        return f"list_transform(again($1::VARCHAR[]), lambda _name: {cut('_name')})"
+    return cut("again($1::VARCHAR)")
+
+
 def _cut_text(call: Call) -> str | None:
-    if "is_name" in call.node and not call.draft.listings:  # In the catalog, a topic's name may exceed 63 bytes.
-        return "decode(unhex(regexp_extract(hex(again($1::VARCHAR)), '^((?:..){0,63})(?:[^89AB]|$)', 1)))"
     size = _get_size(call) or int(call.name == "::CHAR")
     text = f"left(again($1::VARCHAR), {size})" if size else "again($1::VARCHAR)"
     if call.name == "::BPCHAR":
@@ -157,6 +164,7 @@ def _check_percentile(call: Call) -> None:
 def _map_elements(call: Call, template: str) -> str:
     """Return a template that applies another to each element, which is `{0}` in it and has a type for the rules."""
     kind = re.sub(r"\[\d*\]$", "", call.rewriter.types.find(call.operands[0]))
+    kind = re.sub(r"^NULL\b", "VARCHAR", kind)  # The array is empty, or has only nulls.
     return f"list_transform($1, lambda _element: {template.format(f'_element::{kind}')})"
 
 
@@ -250,6 +258,7 @@ def _extract_json(call: Call) -> str | None:
 
 
 _TEXT_RULES: Final[tuple[Rule, ...]] = (
+    Rule("::VARCHAR ::LIST", None, _cut_name),
     Rule("::VARCHAR ::BPCHAR ::CHAR", None, _cut_text),
     Rule("trim ltrim rtrim", 1, lambda call: f"{call.name}($1, ' ')"),
     Rule("lpad rpad", 2, lambda call: f"{call.name}($1, $2, ' ')", BOTH),

@@ -21,6 +21,7 @@ _EXACT: Final = f"({INTEGER}|HUGEINT|DECIMAL)"
 _NUMERIC: Final = f"({_EXACT}|NUMERIC|DIGITS)"
 _INEXACT: Final = f"(NUMERIC|DIGITS) {_NUMERIC}|{_NUMERIC} (NUMERIC|DIGITS)"
 _WHOLE: Final = rf"({INTEGER}|UNKNOWN|NULL|\?)"
+_KEEPING_WHOLE: Final = frozenset(("+", "-", "*", "%", "abs", "greatest", "least", "nullif", "OPERATOR_COALESCE"))
 _COMPARISONS: Final = re.sub(r"\w+_IN ", "", COMPARISONS)
 _CHECKED: Final = """CASE WHEN abs($1) > 2 ^ 53 OR abs($1) BETWEEN 1e-300 AND {} THEN error('The numeric ' || $1
     || ' was computed as a double, and lacks digits. Cast it to double precision to accept that.') ELSE {} END"""
@@ -52,14 +53,24 @@ def _convert(call: Call, template: str, operands: list[Json] | None = None) -> J
 
 def _guard_product(call: Call) -> str | None:
     """Reject a rounded product of integers, one of which is a double only because it was described as one."""
-    for at, name in enumerate(get_text(one, "identifier") for one in call.operands):
-        value, dialect = call.draft.inputs.parameters.get(name), call.draft.dialect
-        is_whole = dialect and name in dialect.untyped and isinstance(value, float) and value.is_integer()
-        if is_whole and re.fullmatch(f"{INTEGER}|HUGEINT", call.types[1 - at]):
-            differs = f"$0::HUGEINT <> $1::HUGEINT * $2::HUGEINT OR abs(${at + 1}) >= 2 ^ 53"
-            advice = "The product is beyond 2^53 and would be rounded. Cast the parameter to bigint or to float8."
-            return guard(f"CASE WHEN abs($0) BETWEEN 2 ^ 53 AND 2 ^ 63 THEN {differs} END", advice)
-    return None
+    untyped, values = call.draft.dialect.untyped if call.draft.dialect else (), call.draft.inputs.parameters
+    wholes = {name for name in untyped if isinstance(one := values.get(name), float) and one.is_integer()}
+    has_double, has_integer, pending = False, False, [*call.operands] if wholes else []
+    for operand in pending:
+        if get_text(operand, "identifier") in wholes:
+            has_double = True
+        elif re.fullmatch(f"{INTEGER}|HUGEINT", call.rewriter.types.find_name(operand)):
+            has_integer = True
+        elif call.rewriter.types.get_call_name(operand) in _KEEPING_WHOLE:
+            pending += call.rewriter.types.calls[id(operand)][2]
+        else:
+            return None
+    if not (has_double and has_integer):
+        return None
+    doubles = [at for at, kind in enumerate(call.types, 1) if kind == "DOUBLE"]
+    differs = " OR ".join(["$0::HUGEINT <> $1::HUGEINT * $2::HUGEINT", *(f"abs(${at}) >= 2 ^ 53" for at in doubles)])
+    advice = "The product is beyond 2^53 and would be rounded. Cast the parameter to bigint or to float8."
+    return guard(f"CASE WHEN abs($0) BETWEEN 2 ^ 53 AND 2 ^ 63 THEN {differs} END", advice)
 
 
 def _warn_of_fraction(call: Call) -> None:

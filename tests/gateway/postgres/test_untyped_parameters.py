@@ -33,6 +33,9 @@ IN_BOTH = [
     ("$1 * $2, qty = ANY($3), (qty > 0) = $4", [0.5, "1.5", "{7,8}", "on"], [0.75, True, True]),
 ]
 IN_POSTGRESQL = [
+    ("'{}'::text[], ARRAY[NULL]::text[]", [], [[], [None]]),
+    ("ARRAY[repeat('é', 40), NULL]::name[], $1::name[]", ["{" + "a" * 70 + "}"], [["é" * 31, None], ["a" * 63]]),
+    ("'{}'::name[], NULL::name[], ARRAY[qty]::name[], word = ANY($1::name[])", ["{007}"], [[], None, ["7"], True]),
     ("ts::date - $1, (SELECT max(n) FROM unnest($2::int[]) u(n))", ["2026-03-27", "{9,10}"], [2, 10]),
     ("qty / $1 * $2, (qty + $3) / $1, $4 / qty, $5::numeric / 2", ["2", "2", "2", "15", "7"], [6, 4, 2, 3.5]),
     ("ts = $1, ts = ANY($2)", ["2026-03-29 00:30", '{"2026-03-29 00:30"}'], [True, True]),
@@ -65,6 +68,12 @@ async def check_values(uri, *, is_postgresql):
         for item, factor in (("id * $1", 1), ("$1 * sum(id) > 0", -3), ("qty * $1", BIG)):
             with pytest.raises(asyncpg.PostgresError, match="bigint"):
                 await described.fetchval(EVENTS.format(item), factor)
+        for item, small in (("id * ($1 + 1)", 21), ("sum(id) * ($1 + 1)", 21), ("id * -$1", -14), ("3 * $1 * id", 42)):
+            with pytest.raises(asyncpg.PostgresError):
+                await described.fetchval(EVENTS.format(item), 2)
+            assert await described.fetchval(EVENTS.format(item.replace("id", "qty")), 2) == small
+            assert await described.fetchval(EVENTS.format(item.replace("$1", "$1::bigint")), 2) == small // 7 * BIG
+        assert await described.fetchval(EVENTS.format("qty * $1" + " * 2 * $1" * 4) + " GROUP BY ALL", 1) == 112
         text = EVENTS.format("id * $1::bigint, id * $2::float8, id * $3, (id - 1) * $4, qty * $5") + " GROUP BY ALL"
         assert [*await described.fetchrow(text, 3, 1, 0.5, 2, 2)] == [3 * BIG, BIG - 1, BIG / 2, 2 * BIG - 2, 14]
         assert await described.fetchval(EVENTS.format("rank() OVER (ORDER BY qty * $1)") + " LIMIT 2 * $2", 2, 1) == 1
