@@ -15,10 +15,11 @@ from store.model.schema import Schema
 
 from .binder import NO_USER, bind_names, check_spelling, is_required_user
 from .bindings import Binding, HiddenName, Need, Reference, Source
+from .expressions import is_aggregate
 from .fields.messages import warn_hidden
 from .fields.rewriting import NamedField, add_fields, find_providers
 from .statement import Statement
-from .syntax_tree import fold_name
+from .syntax_tree import fold_name, walk
 
 
 class ViewAttributes(NamedTuple):
@@ -38,8 +39,7 @@ def add_view_attributes(
     """Rewrite a statement in place, once `schemas` has its topics' undeclared fields. Raises: InvalidQueryError."""
     patterns = {name: one for name, one in others.items() if name not in views}
     binding = bind_names(statement.tree, {**schemas, **dict.fromkeys(views)}, patterns)
-    lookup, references = partial(_find_attribute, views), list[Reference]()
-    hidden = [one for one in binding.hidden if lookup(one.table, one.name)]
+    lookup, references, hidden = partial(_find_attribute, views), list[Reference](), list[HiddenName]()
     for reference in binding.references:
         providers = [one for one, _ in find_providers(reference, lookup)]
         if not providers and is_required_user(reference):
@@ -52,12 +52,17 @@ def add_view_attributes(
         references.append(reference)
         for one in names:
             check_spelling(one.name, views[one.table])
-    warnings = [warn_hidden(statement.tables[one.table], one) for one in dict.fromkeys(hidden)]
-    if warnings and statement.is_postgresql:  # PostgreSQL would read the attribute.
-        raise InvalidQueryError(warnings[0].message)
-    declared = {statement.tables[name]: one for name, one in views.items() if one}
+    topics = {**statement.tables}
+    declared = {topics[name]: one for name, one in views.items() if one}
     statement, columns = add_fields(statement, replace(binding, references=references), lookup)
     added = {name: declared[statement.tables[name]].only(one) for name, one in columns.items()}
+    if added and binding.hidden:  # An alias no longer hides an attribute that has become a column.
+        binding = bind_names(statement.tree, {**schemas, **dict.fromkeys(views), **added}, patterns)
+        topics |= statement.tables
+    hidden += [one for one in binding.hidden if _find_attribute(declared, topics[one.table], one.name)]
+    warnings = [warn_hidden(topics[one.table], one) for one in dict.fromkeys(hidden) if not one.attribute]
+    if warnings and statement.is_postgresql:  # PostgreSQL would read the attribute.
+        raise InvalidQueryError(warnings[0].message)
     return ViewAttributes(statement, {**schemas, **added}, warnings)
 
 
@@ -71,10 +76,23 @@ def _find_attribute(views: Mapping[str, Schema | None], table: str, name: str) -
 def _keeps_meaning(binding: Binding, reference: Reference, view: Source) -> bool:
     """Return whether a name remains a function, a row or an outer column, although a view has that attribute.
 
-    The outer column cannot be meant if the subquery merely returns it, or would use no column of the view.
+    The outer column can be meant only if the subquery decodes `_value` itself, or combines the name with one of its own
+    columns, as in `_key = symbol`. It is not meant if the subquery merely returns it, or uses no column of the view.
     """
     if reference.need is not Need.OUTER:
         return reference.need is Need.OPTIONAL
     if any(one.expression is reference.node for one in view.reader.columns):
         return False
-    return any(one.source is view for one in (*binding.columns.values(), *binding.receivers.values()))
+    columns = binding.columns | binding.receivers
+    if not (used := {one.name for one in columns.values() if one.source is view}) or "_value" in used:
+        return bool(used)
+    own = {at for at, one in columns.items() if one.source and one.source.reader is view.reader} | {*binding.results}
+    seen = set[int]()
+    for node in walk(view.reader.node):
+        # The operands of AND and OR are independent, and so are those of `arg_max(price, _ts)`.
+        if id(node) in seen or node.get("class") in {None, "CONJUNCTION", "WINDOW"} or is_aggregate(node):
+            continue
+        seen = {*map(id, walk(node))}
+        if id(reference.node) in seen:
+            return not own.isdisjoint(seen)
+    return True

@@ -41,8 +41,16 @@ RESULTS = {
     "SELECT n FROM t WHERE n = (SELECT max(n) FROM t.__late)": [(7,)],
     "SELECT n FROM t.__late UNION ALL SELECT count(*) FROM t.__late ORDER BY 1": [(1,), (7,)],
     "SELECT (_value->>'n')::INT AS n FROM t.__time WHERE n > 2": [(7,)],
+    "SELECT n FROM t WHERE n = (SELECT max(n) FROM t.__late WHERE _ts > '2000-01-01')": [(7,)],
+    "SELECT n FROM t WHERE n = (SELECT arg_max(n, _ts) FROM t.__late)": [(7,)],
+    "SELECT n FROM t WHERE n IN (SELECT n - 5 FROM t.__late WHERE _offset = 0 AND twice > 10)": [(2,)],
+    "SELECT n FROM t WHERE EXISTS (FROM t.__late WHERE _offset = 0 AND n = t.n)": [(7,)],
+    "SELECT n + 1 AS n FROM t.__time WHERE N > 2": [(8,)],
 }
 HIDDEN = {
+    "SELECT n FROM t WHERE EXISTS (FROM t.__late WHERE _offset + 2 = n)": [(2,)],
+    "SELECT n FROM t WHERE EXISTS (FROM t.__late WHERE (_value->>'user') = 'bo' AND n = 1)": [(1,)],
+    "SELECT _offset AS n, twice FROM t.__late WHERE n = 0": [(0, 14.0)],
     "SELECT sum(n) FROM t, t.__late": [(10,)],
     "SELECT n FROM t WHERE EXISTS (FROM t.__late WHERE (_value->>'n')::INT = n)": [(7,)],
     "SELECT _offset AS n FROM t.__time WHERE n = 0": [(0,)],
