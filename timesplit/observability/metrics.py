@@ -18,6 +18,7 @@ from sharding.node import Node
 from sharding.runtime.memory_guard import GUARD
 from sharding.services.consumer_lag import ConsumerLagTracker
 from sharding.transactions.local_ids import iter_open_ids
+from store import kernel
 
 from ..assembly.peering import Peering
 from ..config.release import RELEASE
@@ -29,6 +30,7 @@ from .value_metrics import collect_value_metrics
 def collect_build_metrics() -> Iterable[MetricSample]:
     labels = {"version": RELEASE.name}
     yield MetricSample(name="build_info", help="Always 1. The label holds the running release.", value=1, labels=labels)
+    yield MetricSample(name="c_extension", help="1 if the C extension is in use.", value=kernel.compiled is not None)
 
 
 def collect_readiness_metrics(*, is_ready: bool) -> Iterable[MetricSample]:

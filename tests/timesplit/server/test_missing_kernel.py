@@ -5,6 +5,7 @@ import os
 import pytest
 
 from tests.support.server_process import NodeProcess
+from timesplit.observability.metrics import collect_build_metrics
 
 
 @pytest.mark.real_exec
@@ -15,3 +16,9 @@ def test_a_node_warns_if_its_c_extension_is_missing_unless_it_was_switched_off(t
     node = NodeProcess(tmp_path / "data", environment={"PYTHONPATH": path, "TIMESPLIT_PURE": str(int(is_intended))})
     assert node.start().stop() == 0
     assert ("C extension" in node.log.read_text()) != is_intended
+
+
+@pytest.mark.parametrize(("compiled", "value"), [(None, 0), (object(), 1)])
+def test_a_metric_says_whether_the_c_extension_is_in_use(monkeypatch, compiled, value):
+    monkeypatch.setattr("store.kernel.compiled", compiled)
+    assert {one.name: one.value for one in collect_build_metrics()}["c_extension"] == value
