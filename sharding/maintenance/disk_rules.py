@@ -62,18 +62,21 @@ class DiskSpace(NamedTuple):
     """The total and free bytes of the disk space that a node may use.
 
     `device` identifies the file system if the node may use all of it, in competition with the machine's other nodes.
+    `withheld_bytes` of the total are neither used nor free, such as the blocks that ext4 reserves for root.
     """
 
     total_bytes: int
     free_bytes: int
     device: int | None = None
+    withheld_bytes: int = 0
 
 
 def limit_space(disk: DiskSpace, used_bytes: int, bytes_max: int) -> DiskSpace:
     """Return the space of a node that uses `used_bytes` and is limited to `bytes_max` (0 means the entire disk)."""
     if not bytes_max:
         return disk
-    return DiskSpace(min(bytes_max, disk.total_bytes), max(0, min(bytes_max - used_bytes, disk.free_bytes)))
+    total_bytes, free_bytes = min(bytes_max, disk.total_bytes), max(0, min(bytes_max - used_bytes, disk.free_bytes))
+    return DiskSpace(total_bytes, free_bytes, None, max(0, total_bytes - disk.total_bytes + disk.withheld_bytes))
 
 
 def compute_reserve(total_bytes: int, *, is_embedded: bool = False) -> int:

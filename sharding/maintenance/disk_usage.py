@@ -106,7 +106,7 @@ class DiskUsage:
 def measure_space(folder: Path) -> DiskSpace:
     """Return the total and free space of the file system that contains the folder. Raises: OSError."""
     disk = shutil.disk_usage(folder)
-    return DiskSpace(disk.total, disk.free, folder.stat().st_dev)
+    return DiskSpace(disk.total, disk.free, folder.stat().st_dev, max(0, disk.total - disk.used - disk.free))
 
 
 def measure_used_bytes(folder: Path) -> int:

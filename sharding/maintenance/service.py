@@ -235,14 +235,14 @@ class Maintenance:
 
     def _read_disk(self) -> DiskReading:
         disk = self.disk
-        total_bytes, free_bytes, device = disk.space
+        total_bytes, free_bytes, device, withheld_bytes = disk.space
         usage = disk.last_usage
         sizes = usage.partitions - usage.run_shares
         # Runs move with partition 0, unless they are placed individually.
         for (topic_id, _), size_bytes in usage.run_shares.items():
             if not self._catalog.holders.get(topic_id):
                 sizes[topic_id, 0] += size_bytes
-        return DiskReading(total_bytes, free_bytes, disk.reserve_bytes, sizes, device)
+        return DiskReading(total_bytes - withheld_bytes, free_bytes, disk.reserve_bytes, sizes, device)
 
     def _get_topic_facts(self, record: TopicRecord) -> TopicFacts:
         if not self._time.is_started or not makes_runs(record.configs):

@@ -143,7 +143,9 @@ def wait_until_still(node: NodeProcess) -> list[float]:
         preferred = [one["wanted"][0] for one in node.get_json(f"{API}/cluster")["shards"] if one["partitions"]]
         loads[:] = [one["load_cores"] for one in status["nodes"]]
         has_leaders = all(one["led_shards"] == preferred.count(one["node_id"]) for one in status["nodes"])
-        return has_leaders and not (status["running"] or status["planned"] or status["obstacles"])
+        # The machine's own disk may be nearly full.
+        obstacles = [one for one in status["obstacles"] if not one.startswith("The disk of")]
+        return has_leaders and not (status["running"] or status["planned"] or obstacles)
 
     wait_until(is_still, deadline_s=300, pause_s=2, what="no move is left")
     return loads

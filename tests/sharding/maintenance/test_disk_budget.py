@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
@@ -11,8 +12,15 @@ from sharding.api.topics import NewTopic, Topic
 from sharding.errors import SealingError, StorageFullError
 from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.disk_messages import NODE_LABEL, UsageEntry, make_advice
-from sharding.maintenance.disk_rules import DiskSpace, DiskState
-from sharding.maintenance.disk_usage import TopicFacts, UsageKind, UsageReason, measure_used_bytes, scan_disk_usage
+from sharding.maintenance.disk_rules import DiskSpace, DiskState, limit_space
+from sharding.maintenance.disk_usage import (
+    TopicFacts,
+    UsageKind,
+    UsageReason,
+    measure_space,
+    measure_used_bytes,
+    scan_disk_usage,
+)
 from sharding.streams.runs.tick_copies import TICKS_NAME
 from store.model.events import Record
 from tests.sharding.access.samples import acl
@@ -62,6 +70,18 @@ async def start_cluster(folder: Path, size: int):
         yield cluster
     finally:
         await cluster.close()
+
+
+@pytest.mark.parametrize(("bytes_max", "total_bytes"), [(0, 900), (2_400, 900), (800, 800)])
+async def test_balancing_does_not_count_reserved_blocks_as_used(tmp_path, monkeypatch, bytes_max, total_bytes):
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(total=2_500, used=500, free=400))
+    async with start_cluster(tmp_path, 1) as cluster:
+        cluster.spaces[1] = limit_space(measure_space(tmp_path), 0, bytes_max)
+        await asyncio.sleep(40)
+        status = await cluster.node(1).balancer.describe()
+        assert [(one.disk_used_bytes, one.disk_total_bytes) for one in status.nodes] == [
+            (total_bytes - 400, total_bytes)
+        ]
 
 
 async def test_clock_jump_on_one_node_deletes_nothing(tmp_path: Path) -> None:
