@@ -43,7 +43,7 @@ COMMANDS: Mapping[str, str] = {
     "uncached-history": "benchmarks uncached_history",
     "materialized-views": "benchmarks materialized_views --parts backfill mix latency --rounds 3 --seconds 30",
     "current-rows": "benchmarks materialized_views --parts current",
-    "scale-out": "benchmarks scale_out --rounds 1 --events 6000000",
+    "scale-out": "benchmarks scale_out --cores 0.15 --events 2400000 --rounds 1",
 }
 
 

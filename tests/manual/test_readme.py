@@ -10,10 +10,10 @@ README = (ROOT / "README.md").read_text()
 def test_the_readme_measurements_match_the_performance_page() -> None:
     head = "| Measurement | Peer | Relative speed |"
     unlinked = re.sub(r"\[(.+?)\]\(#.+?\)", r"\1", (DOCS / "performance.md").read_text())
-    summary = parse_table(unlinked, f"{head} Release |")
+    summary = parse_table(unlinked, head)
     rows = parse_table(README, head)
     assert 3 <= len(rows) <= 8
-    assert [row for row in rows if not any(row.items() <= one.items() for one in summary)] == []
+    assert [row for row in rows if row not in summary] == []
 
 
 def test_the_make_targets_in_the_readme_exist() -> None:
