@@ -50,7 +50,9 @@ def fill(node: NodeProcess) -> None:
     schema = {"symbol": "string", "price": "double", "qty": "long"}
     stream_spec = {"schema": schema, "aggregates": ["price", "qty"], "partitions": PARTITIONS}
     _request(node, "POST", "topics", {"name": STREAM, **stream_spec})
-    _request(node, "POST", "topics", {"name": ASIDE, **stream_spec, "configs": {"late.policy": "side"}})
+    # If the partitions became idle, the first one to receive a batch would make the other's events late.
+    aside_configs = {"late.policy": "side", "idle.ms": "600000"}
+    _request(node, "POST", "topics", {"name": ASIDE, **stream_spec, "configs": aside_configs})
     _request(node, "POST", "topics", {"name": PLAIN, "partitions": PARTITIONS})
     _request(node, "POST", "topics", {"name": DELETED, "partitions": 1})
     for topic in (STREAM, ASIDE):
