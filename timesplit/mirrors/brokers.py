@@ -32,6 +32,8 @@ from ..clients.listener_selection import Servers
 from ..errors import LoginError, TimesplitError
 
 FETCH_BY_ID: Final = replace(FETCH, version=13)
+# Kafka 2.8 and Redpanda lack version 7, which adds only the search for the greatest timestamp.
+LIST_OFFSETS_V6: Final = replace(LIST_OFFSETS, version=6)
 TIMEOUT_S: Final = 8.0
 PROBE_S: Final = 1.0
 USE_MIRROR_MAKER: Final = "Use MirrorMaker, as the migration guide describes."
@@ -57,6 +59,7 @@ class SourceBrokers:
         self._connector = Connector(servers, "timesplit-mirror", "ssl.truststore.location in --source-config")
         self._bootstrap = [parse_address(one) for one in servers.addresses]
         self._connections: dict[Address, ClientConnection] = {}
+        self._newest_versions: dict[Address, dict[int, int]] = {}
         self._backoffs: dict[Address, tuple[float, str]] = {}
         self._hung: set[Address] = set()
 
@@ -64,6 +67,14 @@ class SourceBrokers:
         self._hung.clear()
         while self._connections:
             self._connections.popitem()[1].close()
+
+    def supports(self, address: Address, api: ClientApi[RequestT, ResponseT]) -> bool:
+        """Return whether a broker accepts this version of an API. Raises SourceUnavailableError."""
+        if address not in self._connections:
+            response = self.call_each(API_VERSIONS, {address: ApiVersionsRequest()})[address]
+            if isinstance(response, str):
+                raise SourceUnavailableError(response)
+        return self._newest_versions[address].get(api.key, -1) >= api.version
 
     def call_any(self, api: ClientApi[RequestT, ResponseT], request: RequestT) -> ResponseT:
         live, response = sorted(self.addresses.values()), ""
@@ -121,9 +132,10 @@ class SourceBrokers:
         connection = self._connections[address] = self._connector.open(address, TIMEOUT_S)
         broker = f"The broker {address[0]}:{address[1]}"
         newest = {one.api_key: one.max_version for one in connection.call(API_VERSIONS, ApiVersionsRequest()).api_keys}
-        if any(newest.get(api.key, -1) < api.version for api in (FETCH, LIST_OFFSETS)):
+        if any(newest.get(api.key, -1) < api.version for api in (FETCH, LIST_OFFSETS_V6)):
             self.close()
-            raise SourceError(f"{broker} does not support the protocol of Kafka 3.0 or later. {USE_MIRROR_MAKER}")
+            raise SourceError(f"{broker} does not support the protocol of Kafka 2.8 or later. {USE_MIRROR_MAKER}")
+        self._newest_versions[address] = newest
         if newest[FETCH.key] < FETCH_BY_ID.version:
             self.fetch_api = FETCH
         found = connection.call(METADATA, MetadataRequest([], allow_auto_topic_creation=False)).cluster_id

@@ -24,12 +24,12 @@ from store.errors import BatchError, UnsupportedMagicError
 from ..backups.packs import trim_batch
 from ..clients import kafka
 from ..clients.command_config import read_credentials
-from ..clients.connection import DESCRIBE_ACLS, DESCRIBE_CONFIGS, FETCH, LIST_OFFSETS, METADATA, ResponseT
+from ..clients.connection import DESCRIBE_ACLS, DESCRIBE_CONFIGS, FETCH, METADATA, ResponseT
 from ..clients.credentials import NO_CREDENTIALS
 from ..clients.kafka import Address, TopicPartition
 from ..clients.listener_selection import Servers
 from ..errors import SettingsError
-from .brokers import USE_MIRROR_MAKER, SourceBrokers, SourceError
+from .brokers import LIST_OFFSETS_V6, USE_MIRROR_MAKER, SourceBrokers, SourceError
 
 METADATA_WITH_IDS: Final = replace(METADATA, version=10)
 BATCHES_MAX: Final = 1 << 13
@@ -143,7 +143,7 @@ class Source(ExitStack):
             if topic.is_internal or is_unknown or not results.accept(name, topic.error_code):
                 continue
             if not any(topic.topic_id):
-                results.problems[name] = "It has no topic id. Raise the source's inter.broker.protocol.version to 3.0."
+                results.problems[name] = "It has no topic id. Raise the source's inter.broker.protocol.version to 2.8."
                 continue
             topic_id = urlsafe_b64encode(topic.topic_id).decode().rstrip("=")
             results.found[name] = SourceTopic(topic_id, len(topic.partitions))
@@ -181,7 +181,7 @@ class Source(ExitStack):
         led = self._group_by_leader(keys, results)
         epochs = {leader: {key: self._routes[key].leader_epoch for key in led[leader]} for leader in led}
         requests = {one: kafka.make_list_offsets(epochs[one], timestamp, 0) for one in led}
-        for response in results.keep_responses(self.brokers.call_each(LIST_OFFSETS, requests), led).values():
+        for response in results.keep_responses(self.brokers.call_each(LIST_OFFSETS_V6, requests), led).values():
             for name, one in ((topic.name, one) for topic in response.topics for one in topic.partitions):
                 if results.accept(name, one.error_code or (one.offset < 0 and ErrorCode.OFFSET_NOT_AVAILABLE)):
                     results.found[name, one.partition_index] = one.offset

@@ -3,6 +3,7 @@
 import random
 import struct
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from store.records.batches import locate_records, split_batches
 from tests.support.fake_kafka import FakeKafka
 from tests.support.polling import wait_until
 from timesplit.clients import kafka as client
+from timesplit.clients.connection import OFFSET_FETCH
 from timesplit.errors import SettingsError
 from timesplit.mirrors.brokers import SourceError, SourceUnavailableError
 from timesplit.mirrors.settings import fetch_settings
@@ -160,10 +162,20 @@ def test_internal_topics_missing_topics_and_those_without_ids_are_not_found(kafk
         assert ([*results.found], [*results.problems], results.delays) == (["b"], ["a"], {})
 
 
-def test_kafka_2_is_rejected(kafka: FakeKafka, source: Source) -> None:
-    kafka.versions |= {1: 12, 2: 6}
-    with pytest.raises(SourceError, match=r"Kafka 3\.0"):
+def test_kafka_2_7_is_rejected(kafka: FakeKafka, source: Source) -> None:
+    kafka.versions |= {1: 12, 2: 5, 3: 9}
+    with pytest.raises(SourceError, match=r"Kafka 2\.8"):
         source.check()
+
+
+def test_a_broker_reports_which_versions_it_supports(kafka: FakeKafka, source: Source) -> None:
+    kafka.versions[OFFSET_FETCH.key] = 7
+    up, down = (("127.0.0.1", port) for port in kafka.ports)
+    kafka.down.add(1)
+    assert source.brokers.supports(up, OFFSET_FETCH)
+    assert not source.brokers.supports(up, replace(OFFSET_FETCH, version=8))
+    with pytest.raises(SourceUnavailableError, match=str(down[1])):
+        source.brokers.supports(down, OFFSET_FETCH)
 
 
 def test_an_advertised_address_of_another_cluster_is_rejected(kafka: FakeKafka, source: Source) -> None:
