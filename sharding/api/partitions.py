@@ -44,7 +44,7 @@ class FetchResult(msgspec.Struct, frozen=True, gc=False):
 
     `records` is empty at the end of the log. `is_truncated` means that a size limit or the end of a split ended the
     read, so waiting would not add to it. For a read_committed fetch, `aborted` lists the aborted transactions in these
-    batches, sorted by first offset.
+    batches, sorted by first offset. Unless `may_have_empty_batches` is set, every batch has a record.
     """
 
     records: Sequence[memoryview]
@@ -54,6 +54,7 @@ class FetchResult(msgspec.Struct, frozen=True, gc=False):
     log_start: int
     is_truncated: bool = False
     aborted: Sequence[AbortedRange] = ()
+    may_have_empty_batches: bool = False
 
 
 class PartitionPlacement(msgspec.Struct, frozen=True, kw_only=True):

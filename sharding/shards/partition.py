@@ -15,6 +15,7 @@ import msgspec
 from store.model.events import TIMESTAMP_MS_MIN
 from store.records.batches import (
     CODEC_MASK,
+    OFFSET_DELTA_MAX,
     TRANSACTIONAL,
     BatchHeader,
     TimeBounds,
@@ -23,6 +24,7 @@ from store.records.batches import (
     stamp_append_time,
     stamp_max_timestamp,
 )
+from store.records.empty_batches import has_empty_batch
 from store.records.erasures import Erasure, erase_from_batches, erasure_end_offset
 from store.records.offset_index import IndexedBatch, OffsetIndex
 
@@ -369,7 +371,9 @@ class Partition:
             return None
         if offset == end:
             return FetchResult((), 0, end, end, log_start)
-        if chain.erasures or offset < shard.history.compacted_end(split.topic_id, split.partition):
+        if chain.erasures or offset < chain.empty_batches_end:
+            return None
+        if offset < shard.history.compacted_end(split.topic_id, split.partition):
             return None
         records = chain.index.read_tail(offset, bytes_max if bytes_max < TAIL_BYTES_MAX else TAIL_BYTES_MAX, group.read)
         if records is None:
@@ -407,18 +411,25 @@ class Partition:
         if offset < shard.first_log_offset(chain):
             return self._read_packed(bounds, bytes_max)
         views = shard.read_batches(chain, offset, bytes_max, end)
-        return bounds.to_fetched(views, is_cut=chain.index.size_from(offset, end) > sum(map(len, views)))
+        is_cut = chain.index.size_from(offset, end) > sum(map(len, views))
+        return bounds.to_fetched(views, is_cut=is_cut, may_have_empty_batches=offset < chain.empty_batches_end)
 
     async def _read_packed(self, bounds: "_FetchBounds", bytes_max: int) -> FetchResult:
         covered_end = self._packed.find_covered_end(bounds.offset)
-        # A limit of 0 bytes would read nothing, which would look as if no records existed.
-        read = partial(self._packed.read, bounds.offset, max(bytes_max, 1), bounds.end)
-        views = await self._packed.run(bounds.offset, read)
-        if not views and (end := min(covered_end, bounds.end)) > bounds.offset:
+
+        def read() -> tuple[list[memoryview], bool]:
+            # A limit of 0 bytes would read nothing, which would look as if no records existed.
+            found = self._packed.read(bounds.offset, max(bytes_max, 1), bounds.end)
+            return found, has_empty_batch(found)
+
+        views, has_empty = await self._packed.run(bounds.offset, read)
+        end = min(covered_end, bounds.end, bounds.offset + OFFSET_DELTA_MAX)
+        if not views and end > bounds.offset:
             # Compaction removed these records, and their newer values follow an open transaction. An empty batch
             # advances the consumer to the start of that transaction.
             views = [memoryview(empty_batch(bounds.offset, end - 1))]
-        return bounds.to_fetched(views, is_cut=bool(views))
+            has_empty = True
+        return bounds.to_fetched(views, is_cut=bool(views), may_have_empty_batches=has_empty)
 
     async def _read_unerased(
         self, bounds: "_FetchBounds", bytes_max: int, erasures: tuple[Erasure, ...]
@@ -431,7 +442,7 @@ class Partition:
         views = await self._shard.run_blocking(
             lambda: [erase_from_batches(memoryview(one), erasures) for one in unfiltered]
         )
-        return bounds.to_fetched(views, is_cut=True)
+        return bounds.to_fetched(views, is_cut=True, may_have_empty_batches=bool(views))
 
     async def confirm_leadership(self) -> None:
         """Confirm with a quorum that this node still leads the partition (see `api.partitions.PartitionApi`)."""
@@ -536,12 +547,14 @@ class _FetchBounds(msgspec.Struct, frozen=True):
     log_start: int
     aborted: AbortedTransactions | None
 
-    def to_fetched(self, views: Sequence[memoryview], *, is_cut: bool = False) -> FetchResult:
+    def to_fetched(
+        self, views: Sequence[memoryview], *, is_cut: bool = False, may_have_empty_batches: bool = False
+    ) -> FetchResult:
         aborted = ()
         if self.aborted and views:
             aborted = self.aborted.find_overlapping(self.offset, last_header(views[-1]).last_offset + 1)
         size, high_watermark, stable = sum(map(len, views)), self.high_watermark, self.last_stable_offset
-        return FetchResult(views, size, high_watermark, stable, self.log_start, is_cut, aborted)
+        return FetchResult(views, size, high_watermark, stable, self.log_start, is_cut, aborted, may_have_empty_batches)
 
 
 def _find_latest_candidates(index: OffsetIndex, first_offset: int, end_offset: int) -> list[IndexedBatch]:

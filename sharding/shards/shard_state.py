@@ -12,10 +12,11 @@ from itertools import takewhile
 from typing import ClassVar, NamedTuple, Protocol, TypeVar
 
 import msgspec
+import numpy as np
 
 from store.encoding.msgpack_arrays import encode_array_head
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
-from store.records.batches import TRANSACTIONAL
+from store.records.batches import HEADER_BYTES, TRANSACTIONAL
 from store.records.erasures import Erasure, ErasureList
 from store.records.offset_index import OffsetIndex
 
@@ -74,7 +75,8 @@ class Chain:
     its own position in the cloud. `watchers` are local callbacks (see `Shard.watch`) and are not replicated. Replicas
     need no packs below `local_start`, because the object store has those records. `evicted_compacted_end` is the offset
     below which those were compacted, or 0. `rollbacks` has the ledger number and offset of each `RecordRollback`.
-    Only partition 0 has `leases`, and only a materialized view has a `view_position`.
+    Only partition 0 has `leases`, and only a materialized view has a `view_position`. From `empty_batches_end` on,
+    every batch in the log has a record, so that fetches need not look for gaps.
     """
 
     __slots__ = (
@@ -83,6 +85,7 @@ class Chain:
         "_open_erasures",
         "admitted_view_position",
         "applied_erasure_count",
+        "empty_batches_end",
         "erasure_count",
         "evicted_compacted_end",
         "forgotten",
@@ -105,6 +108,7 @@ class Chain:
         self.splits = splits
         self.forgotten = ForgottenSplits(splits[0].number, splits[0].first_offset)
         self.index = OffsetIndex() if index is None else index
+        self.empty_batches_end = 0
         self._erasures: tuple[Erasure, ...] = ()
         self._open_erasures: tuple[Erasure, ...] = ()
         self._missed_erasures: tuple[Erasure, ...] = ()
@@ -252,6 +256,8 @@ class Chain:
             producer_id = append.header.producer_id if is_transactional else None
             times_ms = append.least_ms, append.greatest_ms
             transactions.append((append.base_offset, last_offset), times_ms, producer_id, split.fence_ms)
+        if not append.header.record_count:
+            self.empty_batches_end = last_offset + 1
         self.index.add(
             append.base_offset, last_offset, segment, position, len(append.batch), append.greatest_ms, append.least_ms
         )
@@ -280,6 +286,14 @@ class Chain:
         self.is_dropped = True
         for split in self.splits:
             split.is_admitting = False
+
+
+def _find_empty_batches_end(index: OffsetIndex) -> int:
+    """Return the index's end if any of its batches is a bare header, and 0 otherwise."""
+    for columns in index.columns(index.first_offset, index.size_bytes, index.end_offset):
+        if np.frombuffer(columns.lengths, np.int64).min() == HEADER_BYTES:
+            return index.end_offset
+    return 0
 
 
 class _IndexState(msgspec.Struct, array_like=True, frozen=True):
@@ -543,6 +557,7 @@ class ShardState:
             else:
                 # Reuse the chain object, because watchers refer to it.
                 chain.splits[:], chain.index = splits, indexes[key]
+            chain.empty_batches_end = _find_empty_batches_end(chain.index)
             chain.forgotten = forgotten.get(key) or ForgottenSplits(splits[0].number, splits[0].first_offset)
             erased = erasures.get(key) or _ErasuresState(*key, ())
             chain.open_erasures, chain.erasure_count = erased.erasures, erased.count

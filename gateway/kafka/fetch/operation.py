@@ -16,6 +16,7 @@ from time import perf_counter_ns
 from typing import cast
 
 import anyio
+import anyio.lowlevel
 import msgspec
 
 from sharding.access.interfaces import Operation, ResourceType
@@ -30,6 +31,7 @@ from ..authorization import find_denial
 from ..context import PENDING, RequestContext
 from ..error_map import EXPECTED_ERRORS
 from ..leader_hints import find_leader_hint, lookup_topic, make_endpoints
+from .gaps import MARKERS_FROM, SEARCH_BYTES, STORED_FORM_CLIENTS, GapFilter
 from .state import CachedPartition, CachedTopic, FetchState
 
 log = logging.getLogger(__name__)
@@ -52,6 +54,8 @@ PACED_RESPONSES = 8
 """How many responses may be paced after one in which several partitions had records."""
 PACED_BYTES_MAX = 256 << 10
 """A consumer with larger responses is not paced, because larger ones would not be cheaper per record."""
+
+PendingRead = Awaitable[FetchResult] | GapFilter
 
 
 def _is_urgent(error: Exception | None) -> bool:
@@ -297,27 +301,27 @@ class FetchOperation:
             self._store_error(entry, error)
             return
         if isinstance(result, FetchResult):
-            self._store_result(entry, result)
-            entry.is_current = True
+            if result.may_have_empty_batches:
+                self._store_or_read_on(entry, result, limit)
+            else:
+                self._store_result(entry, result)
+                entry.is_current = True
         elif partition.log_start <= offset < partition.local_start:
             self._read_remote(entry, result, limit)
         else:
-            self._reserve(entry, limit)
-            self._read_later(entry, result)
+            self._read_later(entry, result, limit)
 
-    def _read_later(self, entry: PartitionFetch, read: Awaitable[FetchResult]) -> None:
-        """Finish a read in a task, because its data must first be built or loaded. No other read needs a task."""
+    def _read_later(self, entry: PartitionFetch, read: PendingRead, limit: int) -> None:
+        """Finish a read in a task, because its data must first be built, loaded or found. No other read needs one."""
+        self._reserve(entry, limit)
         self._reading_count += 1
-        if not self._context.run(self._await_read(entry, read)):
+        if not self._context.run(self._await_read(entry, read, limit)):
             self._reading_count -= 1
             if isinstance(read, Coroutine):
                 read.close()
 
-    async def _await_read(self, entry: PartitionFetch, read: Awaitable[FetchResult]) -> None:
-        try:
-            self._store_result(entry, await read)
-        except EXPECTED_ERRORS as error:
-            self._store_error(entry, error)
+    async def _await_read(self, entry: PartitionFetch, read: PendingRead, limit: int) -> None:
+        await self._finish_read(entry, read, limit)
         self._reading_count -= 1
         if not self._reading_count and not self._is_finished:
             self._respond_or_wait()
@@ -325,21 +329,79 @@ class FetchOperation:
     def _read_remote(self, entry: PartitionFetch, read: Awaitable[FetchResult], limit: int) -> None:
         """Start a read that may wait for the object store. It reserves nothing, so that it blocks no other read."""
         has_room = self._remote_bytes < max(self._bytes_max, 1)
-        if has_room and self._context.run(self._await_remote(entry, read)):
+        if has_room and self._context.run(self._await_remote(entry, read, limit)):
             self._remote_reads[entry] = None
             self._remote_bytes += max(limit, 1)
         elif isinstance(read, Coroutine):
             read.close()
 
-    async def _await_remote(self, entry: PartitionFetch, read: Awaitable[FetchResult]) -> None:
+    async def _await_remote(self, entry: PartitionFetch, read: Awaitable[FetchResult], limit: int) -> None:
         with anyio.CancelScope() as self._remote_reads[entry]:
-            try:
-                self._store_result(entry, await read)
-            except EXPECTED_ERRORS as error:
-                self._store_error(entry, error)
+            await self._finish_read(entry, read, limit)
         del self._remote_reads[entry]
         if not self._reading_count and not self._is_finished:
             self._respond_or_wait()
+
+    async def _finish_read(self, entry: PartitionFetch, read: PendingRead, limit: int) -> None:
+        """Wait for a read, read on while it has found only a gap, and store the result or the error."""
+        try:
+            if isinstance(read, GapFilter):
+                await self._read_on(entry, read)
+                return
+            result = await read
+            if self._is_finished:  # The next request may have changed the partition's offset.
+                return
+            gaps = self._open_gap_filter(entry, result, limit)
+            if gaps is None:
+                self._store_result(entry, result)
+            else:
+                await self._read_on(entry, gaps)
+        except EXPECTED_ERRORS as error:
+            self._store_error(entry, error)
+
+    # Gaps
+
+    def _open_gap_filter(self, entry: PartitionFetch, result: FetchResult, limit: int) -> GapFilter | None:
+        """Return None if the result can be sent as it is."""
+        if not result.may_have_empty_batches or self._context.client_id in STORED_FORM_CLIENTS:
+            return None
+        offset = entry.cached.offset
+        is_stepping_through_gap = offset in entry.cached.hidden_gap[1:]
+        needs_marker = self._codec.version >= MARKERS_FROM or is_stepping_through_gap
+        return GapFilter(offset, limit, result, is_committed_only=self._is_committed_only, needs_marker=needs_marker)
+
+    def _store_or_read_on(self, entry: PartitionFetch, result: FetchResult, limit: int) -> None:
+        gaps = self._open_gap_filter(entry, result, limit)
+        if gaps is not None and gaps.next_offset is not None:
+            self._read_later(entry, gaps, limit)
+            return
+        if gaps is None:
+            self._store_result(entry, result)
+        else:
+            self._store_filtered(entry, gaps)
+        entry.is_current = True
+
+    async def _read_on(self, entry: PartitionFetch, gaps: GapFilter) -> None:
+        partition = cast("PartitionReader", entry.partition)
+        while gaps.next_offset is not None:
+            read = partition.read(gaps.next_offset, SEARCH_BYTES, is_committed_only=self._is_committed_only)
+            if isinstance(read, FetchResult):
+                gaps.add(read)
+                await anyio.lowlevel.checkpoint()
+            else:
+                gaps.add(await read)
+            if self._is_finished:
+                return
+        self._store_filtered(entry, gaps)
+
+    def _store_filtered(self, entry: PartitionFetch, gaps: GapFilter) -> None:
+        self._store_result(entry, gaps.finish())
+        if gaps.hidden_gap:
+            entry.cached.hidden_gap = gaps.hidden_gap
+        # The dropped batches count against the size limit, which thus bounds the work of the whole request.
+        self._reserve(entry, entry.reserved_bytes + gaps.dropped_bytes)
+
+    # Results
 
     def _store_result(self, entry: PartitionFetch, result: FetchResult) -> None:
         self._served.discard(entry)

@@ -22,6 +22,7 @@ SHARE_DIVISOR: Final = 2
 IDLE_MS_MAX: Final = 120_000
 """An unused state is dropped after this time (Kafka's min.incremental.fetch.session.eviction.ms)."""
 SESSION_NUMBER_MAX: Final = 2**31 - 1
+NO_GAP: Final = range(0)
 
 
 def next_session_number(number: int) -> int:
@@ -75,11 +76,12 @@ class CachedPartition:
 
     `reported` is its last response without the records. It is empty if the client has not learned its offsets.
     `short` is the authorized and watched partition. It is valid while the node's table of topics is `resolved`.
+    `hidden_gap` is the range that its last hidden marker covered (see `gaps`).
     """
 
     __slots__ = (
-        "_state", "_unwatch", "_watched", "bytes_max", "epoch", "index", "offset", "position", "quiet_offset",
-        "reported", "resolved", "short", "topic",
+        "_state", "_unwatch", "_watched", "bytes_max", "epoch", "hidden_gap", "index", "offset", "position",
+        "quiet_offset", "reported", "resolved", "short", "topic",
     )  # fmt: skip
 
     def __init__(self, state: "FetchState", topic: CachedTopic, index: int) -> None:
@@ -88,6 +90,7 @@ class CachedPartition:
         self.epoch = self.offset = self.bytes_max = self.position = -1
         self.quiet_offset: int | None = None
         self.reported = b""
+        self.hidden_gap = NO_GAP
         self.short: ShortPaths | None = None
         self.resolved: object = None
         self._watched: PartitionReader | None = None

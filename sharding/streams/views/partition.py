@@ -24,6 +24,7 @@ import anyio.to_thread
 from store.errors import DamagedRunError
 from store.index.tick_emission import Ledger, ViewKind
 from store.records.batches import BatchHeader, read_header
+from store.records.empty_batches import has_empty_batch
 from store.runs.manifest import SplitManifest
 
 from ...api.partitions import (
@@ -261,7 +262,8 @@ class ViewPartition:
                 self._cursors.popitem(last=False)
         # A read stops where the next split is on another node. Waiting for `fetch.min.bytes` would add nothing to it.
         is_truncated = bool(batches) and read_header(batches[-1]).last_offset + 1 < end
-        return FetchResult(batches, sum(map(len, batches)), end, end, log_start, is_truncated)
+        size_bytes, has_empty = sum(map(len, batches)), has_empty_batch(batches)
+        return FetchResult(batches, size_bytes, end, end, log_start, is_truncated, may_have_empty_batches=has_empty)
 
     async def confirm_leadership(self) -> None:
         self.check_ready()
@@ -354,6 +356,9 @@ class ViewPartition:
         number = self._views.visible_ticks.find_last_visible(self.viewed.topic.topic_id, self._shard)
         ledger = self._ledger
         if number is None or ledger is None or number > ledger.last.number:
+            return False
+        if ledger.last.number == 0 and self._chain.newest.fence is not None and self.viewed.is_indexing:
+            # The first tick emits the backlog. Until then, a consumer would take the view for empty.
             return False
         if number < ledger.before.number:
             # The tick was just sealed and no later one is confirmed yet. Ranks served in this term remain visible.
