@@ -29,6 +29,8 @@ def iter_violations(path: Path) -> Iterator[str]:
     yield from (advice for pattern, advice in FORBIDDEN.items() if re.search(pattern, text))
     if layer != "oscompat" and re.search(r"os\.(fsync|fdatasync|posix_fallocate)\b", text):
         yield "use oscompat.files, for macOS"
+    if layer != "oscompat" and "create_default_context" in text:
+        yield "use oscompat.tls, which trusts the same certificates on every Python"
     if layer != "timesplit" and re.search(rf"\n *from {layer}[. ][\w. ]*import ", text):
         yield "use a relative import within a layer"
     if any(len(dots) > len(inside) for dots in re.findall(r"\n *from (\.+)", text)):

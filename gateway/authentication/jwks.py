@@ -5,7 +5,6 @@ The location of the keys comes only from the settings, never from a token.
 
 import asyncio
 import logging
-import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
@@ -16,6 +15,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from oscompat.resolver import RESOLVER
+from oscompat.tls import make_client_context
 
 from .errors import LoginRefusedError, SetupError, VerificationUnavailableError
 
@@ -133,9 +133,7 @@ def make_reader(source: str) -> Callable[[], bytes]:
 
     def read() -> bytes:
         if parts.scheme == "https":
-            connection: HTTPConnection = HTTPSConnection(
-                host, port, timeout=FETCH_S, context=ssl.create_default_context()
-            )
+            connection: HTTPConnection = HTTPSConnection(host, port, timeout=FETCH_S, context=make_client_context())
         else:
             connection = HTTPConnection(host, port, timeout=FETCH_S)
         connection._create_connection = RESOLVER.create_connection  # noqa: SLF001  # pyright: ignore[reportAttributeAccessIssue] - the stubs omit this hook

@@ -4,7 +4,6 @@ Nodes and `cep` apps use it. The URL may contain a user and a password, which ne
 not followed, so that only the operator decides which hosts are contacted.
 """
 
-import ssl
 from base64 import b64encode
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager, suppress
@@ -21,6 +20,7 @@ from uuid import UUID
 import msgspec
 
 from oscompat.resolver import RESOLVER
+from oscompat.tls import make_client_context
 
 from ..errors import InvalidRegistryUrlError, RegistryAwayError, SchemaFetchError, UnreadableSchemaError
 from .schema_bundles import COPIED_PREFIX, AssignedId, SchemaBundle, build_bundle
@@ -209,7 +209,7 @@ class HttpSchemaRegistry:
 
     def _send(self, target: str, content: bytes | None) -> tuple[int, bytes]:
         if self._is_https:
-            context = ssl.create_default_context()
+            context = make_client_context()
             connection = HTTPSConnection(self._host, self._port, timeout=TIMEOUT_S, context=context)
         else:
             connection = HTTPConnection(self._host, self._port, timeout=TIMEOUT_S)

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from oscompat.tls import make_client_context
+
 from ..errors import SettingsError
 
 
@@ -47,8 +49,10 @@ class Credentials:
     def make_tls_context(self) -> ssl.SSLContext:
         """Create a client TLS context. Raises SettingsError if a certificate file cannot be loaded."""
         try:
-            kind = "capath" if Path(self.ca_file).is_dir() else "cafile"
-            context = ssl.create_default_context(ssl.Purpose.SERVER_AUTH, **{kind: self.ca_file or None})
+            if self.ca_file and Path(self.ca_file).is_dir():
+                context = make_client_context(ca_folder=self.ca_file)
+            else:
+                context = make_client_context(ca_file=self.ca_file)
             if self.certificate:
                 # The callback keeps OpenSSL from prompting for a password.
                 context.load_cert_chain(self.certificate, self.key_file or None, lambda: self.key_password)

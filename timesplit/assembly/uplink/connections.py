@@ -4,7 +4,6 @@ httpcore's own proxy support is not used. It keeps a tunnel whose TLS handshake 
 the pool fills up on a bad link. It also omits socket options, and the brackets of an IPv6 address.
 """
 
-import ssl
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Final, cast
@@ -15,6 +14,7 @@ import httpcore
 
 from oscompat.resolver import RESOLVER
 from oscompat.sockets import list_dead_link_options
+from oscompat.tls import make_client_context
 from sharding.api.sync import SyncCause, UplinkError
 
 from .failures import explain_transport_error
@@ -97,7 +97,7 @@ class TunnelBackend(DirectBackend):
             raise invalid
         self._origin = httpcore.URL(scheme=url.scheme, host=host, port=port, target="/").origin
         self._headers = [] if url.username is None else [(b"Proxy-Authorization", b"Basic " + b64encode(credentials))]
-        self._context = ssl.create_default_context() if url.scheme == "https" else None
+        self._context = make_client_context() if url.scheme == "https" else None
 
     async def connect_tcp(
         self,

@@ -26,6 +26,7 @@ import anyio.to_thread
 import httpcore
 
 from gateway.http.part_sizes import PART_BYTES_MIN, PART_LIFETIME_S, choose_part_bytes
+from oscompat.tls import make_client_context
 from sharding.api.sync import Destination, SyncCause, UplinkError
 from sharding.sync.messages import CONTENT_TYPE
 
@@ -251,7 +252,7 @@ class HttpsClient:
     async def _get_pool(self, ca_file: str, *, is_proxied: bool) -> httpcore.AsyncConnectionPool:
         try:
             if ca_file not in self._contexts:
-                context = await anyio.to_thread.run_sync(lambda: ssl.create_default_context(cafile=ca_file or None))
+                context = await anyio.to_thread.run_sync(lambda: make_client_context(ca_file=ca_file))
                 self._contexts.setdefault(ca_file, context)
             elif ca_file in self._outdated_ca_files:
                 await anyio.to_thread.run_sync(self._contexts[ca_file].load_verify_locations, ca_file)
