@@ -2,6 +2,7 @@
 
 import socket
 import ssl
+import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -22,6 +23,7 @@ from gateway.wire.messages import (
     delete_topics,
     describe_acls,
     describe_configs,
+    describe_log_dirs,
     fetch,
     find_coordinator,
     init_producer_id,
@@ -42,6 +44,8 @@ from gateway.wire.primitives import INT32, Buffer
 RESPONSE_TIMEOUT_S: Final = 60.0
 CONNECT_TIMEOUT_S: Final = 10.0
 CLIENT_ID: Final = "timesplit-backup"
+# A SASL session is renewed after this share of its lifetime.
+RENEWAL_SHARE: Final = 0.8
 
 RequestT = TypeVar("RequestT")
 ResponseT = TypeVar("ResponseT")
@@ -93,6 +97,9 @@ DESCRIBE_ACLS: Final = ClientApi(
 )
 DESCRIBE_CONFIGS: Final = ClientApi(
     32, 4, describe_configs.FLEXIBLE_FROM, describe_configs.REQUEST_ENCODERS, describe_configs.RESPONSE_DECODERS
+)
+DESCRIBE_LOG_DIRS: Final = ClientApi(
+    35, 2, describe_log_dirs.FLEXIBLE_FROM, describe_log_dirs.REQUEST_ENCODERS, describe_log_dirs.RESPONSE_DECODERS
 )
 INIT_PRODUCER_ID: Final = ClientApi(
     22, 4, init_producer_id.FLEXIBLE_FROM, init_producer_id.REQUEST_ENCODERS, init_producer_id.RESPONSE_DECODERS
@@ -158,7 +165,7 @@ class NodeConnection(ABC):
 
 
 class ClientConnection(NodeConnection):
-    """A connection to one Kafka listener."""
+    """A connection to one Kafka listener. It reauthenticates before its SASL session expires (KIP-368)."""
 
     def __init__(self, address: tuple[str, int], client_id: str = CLIENT_ID, tls: ssl.SSLContext | None = None) -> None:
         super().__init__(client_id)
@@ -167,6 +174,28 @@ class ClientConnection(NodeConnection):
             self._socket = tls.wrap_socket(self._socket, server_hostname=address[0])
         self._socket.settimeout(RESPONSE_TIMEOUT_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._log_in_again: Callable[[ClientConnection], None] | None = None
+        self._renewal_s = 0.0
+        self._muted_until_s = 0.0
+
+    def schedule_login(self, lifetime_ms: int, log_in: Callable[["ClientConnection"], None]) -> None:
+        """Have `send` call `log_in` once, when a session that has just begun is about to expire."""
+        self._log_in_again = log_in
+        self._renewal_s = time.monotonic() + RENEWAL_SHARE * lifetime_ms / 1_000
+
+    def send(self, api: ClientApi[RequestT, ResponseT], request: RequestT) -> None:
+        # A broker that enforces a quota checks the session only when it reads requests again (KIP-219).
+        is_expiring = max(time.monotonic(), self._muted_until_s) >= self._renewal_s
+        log_in = self._log_in_again
+        if log_in is not None and is_expiring and not self._outstanding:
+            self._log_in_again = None
+            log_in(self)
+        super().send(api, request)
+
+    def receive(self, api: ClientApi[RequestT, ResponseT]) -> ResponseT:
+        response = super().receive(api)
+        self._muted_until_s = time.monotonic() + getattr(response, "throttle_time_ms", 0) / 1_000
+        return response
 
     def set_timeout(self, timeout_s: float) -> None:
         self._socket.settimeout(timeout_s)

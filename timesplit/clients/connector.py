@@ -2,11 +2,11 @@
 
 import secrets
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from gateway.wire.error_codes import ErrorCode
-from gateway.wire.messages.sasl_authenticate import SaslAuthenticateRequest
+from gateway.wire.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from gateway.wire.messages.sasl_handshake import SaslHandshakeRequest
 from sharding.access.interfaces import Mechanism
 
@@ -35,13 +35,23 @@ class Connector:
         self._tls = servers.credentials.make_tls_context() if servers.protocol.has_tls else None
         self._mechanism = servers.credentials.mechanism or MECHANISMS[0]
 
-    def open(self, address: tuple[str, int], timeout_s: float = RESPONSE_TIMEOUT_S) -> ClientConnection:
-        """Connect to a listener and authenticate if it requires SASL. Raises LoginError, OSError or WireError."""
+    def open(
+        self,
+        address: tuple[str, int],
+        timeout_s: float = RESPONSE_TIMEOUT_S,
+        before_login: Callable[[ClientConnection], None] | None = None,
+    ) -> ClientConnection:
+        """Connect to a listener and authenticate if it requires SASL. Raises LoginError, OSError or WireError.
+
+        `before_login` may send ApiVersions, the only request that a broker serves without a login.
+        """
         connection = self._connect(address)
         connection.set_timeout(timeout_s)
-        if not self._protocol.has_sasl:
-            return connection
         try:
+            if before_login is not None:
+                before_login(connection)
+            if not self._protocol.has_sasl:
+                return connection
             offered = connection.call(SASL_HANDSHAKE, SaslHandshakeRequest(self._mechanism))
             if ErrorCode(offered.error_code) is ErrorCode.ILLEGAL_SASL_STATE:
                 raise LoginError(f"{address[0]}:{address[1]} does not use SASL. Check the port and security.protocol.")  # noqa: TRY301 - the handler only closes
@@ -50,6 +60,7 @@ class Connector:
                 connection.close()
                 self._mechanism = self._choose_mechanism(offered.mechanisms)
                 connection = self._connect(address)
+                connection.set_timeout(timeout_s)
                 connection.call(SASL_HANDSHAKE, SaslHandshakeRequest(self._mechanism))
             self._log_in(connection)
         except BaseException:
@@ -78,16 +89,28 @@ class Connector:
     def _log_in(self, connection: ClientConnection) -> None:
         user, password = self._credentials.user, self._credentials.password
         if self._mechanism == PLAIN:
-            self._exchange(connection, f"\0{user}\0{password}".encode())
-            return
-        mechanism = next(one for one in Mechanism if one.sasl_name == self._mechanism)
-        login = ScramLogin(user, password, mechanism, secrets.token_urlsafe(NONCE_BYTES))
-        login.verify_server(
-            self._exchange(connection, login.make_final_message(self._exchange(connection, login.make_first_message())))
-        )
+            outcome = self._exchange(connection, f"\0{user}\0{password}".encode())
+        else:
+            mechanism = next(one for one in Mechanism if one.sasl_name == self._mechanism)
+            login = ScramLogin(user, password, mechanism, secrets.token_urlsafe(NONCE_BYTES))
+            challenge = self._exchange(connection, login.make_first_message())
+            outcome = self._exchange(connection, login.make_final_message(challenge.auth_bytes))
+            login.verify_server(outcome.auth_bytes)
+        if outcome.session_lifetime_ms > 0:
+            connection.schedule_login(outcome.session_lifetime_ms, self._log_in_again)
 
-    def _exchange(self, connection: ClientConnection, message: bytes) -> bytes:
+    def _log_in_again(self, connection: ClientConnection) -> None:
+        """Reauthenticate. A failure is an OSError, so that the caller tries a new connection, which reports why."""
+        code = connection.call(SASL_HANDSHAKE, SaslHandshakeRequest(self._mechanism)).error_code
+        if code:
+            raise ConnectionError(f"The broker rejects a new login on this connection: {ErrorCode(code).name}.")
+        try:
+            self._log_in(connection)
+        except LoginError as error:
+            raise ConnectionError(str(error)) from error
+
+    def _exchange(self, connection: ClientConnection, message: bytes) -> SaslAuthenticateResponse:
         response = connection.call(SASL_AUTHENTICATE, SaslAuthenticateRequest(message))
         if response.error_code:
             raise LoginError(f"Authentication failed for user {self._credentials.user!r}: {response.error_message}")
-        return response.auth_bytes
+        return response
