@@ -19,6 +19,7 @@ from gateway.wire.messages import (
     api_versions,
     describe_acls,
     describe_configs,
+    describe_log_dirs,
     fetch,
     list_groups,
     list_offsets,
@@ -40,7 +41,7 @@ DEFAULTS = {
 }
 MESSAGES: Mapping[int, Any] = {
     1: fetch, 2: list_offsets, 3: metadata, 9: offset_fetch, 16: list_groups, 18: api_versions, 29: describe_acls,
-    32: describe_configs,
+    32: describe_configs, 35: describe_log_dirs,
 }  # fmt: skip
 
 
@@ -61,6 +62,9 @@ class FakeLog:
     batches: list[FakeBatch] = field(default_factory=list[FakeBatch])
     open_transactions: dict[int, int] = field(default_factory=dict[int, int])
     aborted: list[tuple[int, range]] = field(default_factory=list[tuple[int, range]])
+    # The batches below this offset are only in tiered storage, and a fetch from `slow_from` on returns no records.
+    local_start: int = 0
+    slow_from: int | None = None
 
     @property
     def stable_end(self) -> int:
@@ -84,7 +88,7 @@ class FakeKafka:
         self.active_groups, self.denied, self.down = set[str](), set[str](), set[int]()
         self.hung = set[int]()
         self.has_acls = self.is_throttled = False
-        self.versions = {1: 17, 2: 9, 3: 12, 9: 9, 16: 5, 18: 4, 29: 3, 32: 4}
+        self.versions = {1: 17, 2: 9, 3: 12, 9: 9, 16: 5, 18: 4, 29: 3, 32: 4, 35: 4}
         self.request_counts = Counter[str]()
         self.lock = threading.RLock()
         self._listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(brokers)]
@@ -270,14 +274,32 @@ class FakeKafka:
             results.append(describe_configs.DescribeConfigsResult(code, None, 2, one.resource_name, entries))
         return describe_configs.DescribeConfigsResponse(0, results)
 
+    def _describe_log_dirs(self, _broker: int, request: describe_log_dirs.DescribeLogDirsRequest) -> object:
+        """Report sizes as if each batch had its own segment."""
+        if "kafka-cluster" in self.denied:
+            return describe_log_dirs.DescribeLogDirsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        topics = list[describe_log_dirs.DescribeLogDirsTopic]()
+        for topic in request.topics or ():
+            for index in topic.partitions:
+                log = self.topics[topic.topic].logs[index]
+                local = [batch for batch in log.batches if batch.offsets.stop > max(log.start, log.local_start)]
+                size = describe_log_dirs.DescribeLogDirsPartition(index, sum(len(batch.content) for batch in local))
+                topics.append(describe_log_dirs.DescribeLogDirsTopic(topic.topic, [size]))
+        return describe_log_dirs.DescribeLogDirsResponse(
+            results=[describe_log_dirs.DescribeLogDirsResult(0, "", topics)]
+        )
+
     def _list_offsets(self, broker: int, request: list_offsets.ListOffsetsRequest) -> object:
         def look_up(name: str, one: list_offsets.ListOffsetsPartition) -> list_offsets.ListOffsetsPartitionResponse:
             if isinstance(log := self._find_log(broker, name, one.partition_index, one.current_leader_epoch), int):
                 return list_offsets.ListOffsetsPartitionResponse(one.partition_index, log)
             end = log.stable_end if request.isolation_level and request.replica_id == -1 else log.end
-            return list_offsets.ListOffsetsPartitionResponse(
-                one.partition_index, offset={-2: log.start, -1: end}[one.timestamp]
-            )
+            if one.timestamp < 0:
+                offset = {-2: log.start, -1: end}[one.timestamp]
+            else:
+                rows = (row for batch in log.batches for row in batch.rows if log.start <= row.offset < end)
+                offset = next((row.offset for row in rows if row.timestamp_ms >= one.timestamp), -1)
+            return list_offsets.ListOffsetsPartitionResponse(one.partition_index, offset=offset)
 
         topics = [
             list_offsets.ListOffsetsTopicResponse(topic.name, [look_up(topic.name, one) for one in topic.partitions])
@@ -299,6 +321,11 @@ class FakeKafka:
             end = log.stable_end if request.isolation_level else log.end
             batches = [batch.content for batch in log.batches if one.fetch_offset < batch.offsets.stop <= end] or [b""]
             room = min(one.partition_max_bytes, request.max_bytes - sent_bytes)
+            if log.slow_from is not None:
+                fast = [
+                    batch.content for batch in log.batches if one.fetch_offset < batch.offsets.stop <= log.slow_from
+                ]
+                batches = batches[: len(fast)] or [b""]
             if self.topics[name].configs.get("remote.storage.enable"):
                 # The remote read times out, but its room was reserved.
                 batches, sent_bytes = [b""], sent_bytes + room

@@ -8,18 +8,23 @@ from collections import Counter
 from collections.abc import Generator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from threading import Thread
 from typing import Final
 
+from gateway.wire.error_codes import ErrorCode
 from gateway.wire.errors import WireError
 from gateway.wire.messages.api_versions import ApiVersionsRequest
 from gateway.wire.messages.metadata import MetadataRequest
 
 from ..clients.connection import (
     API_VERSIONS,
+    DESCRIBE_CONFIGS,
     FETCH,
+    LIST_GROUPS,
     LIST_OFFSETS,
     METADATA,
+    OFFSET_FETCH,
     ClientApi,
     ClientConnection,
     RequestT,
@@ -32,8 +37,19 @@ from ..clients.listener_selection import Servers
 from ..errors import LoginError, TimesplitError
 
 FETCH_BY_ID: Final = replace(FETCH, version=13)
-# Kafka 2.8 and Redpanda lack version 7, which adds only the search for the greatest timestamp.
-LIST_OFFSETS_V6: Final = replace(LIST_OFFSETS, version=6)
+METADATA_WITH_IDS: Final = replace(METADATA, version=10)
+# This is the first version with leader epochs, and the last of some Redpanda releases that have topic ids.
+LIST_OFFSETS_V4: Final = replace(LIST_OFFSETS, version=4)
+_REQUIRED_APIS: Final = {
+    "Metadata": METADATA_WITH_IDS,
+    "Fetch": FETCH,
+    "ListOffsets": LIST_OFFSETS_V4,
+    "DescribeConfigs": DESCRIBE_CONFIGS,
+    "ListGroups": LIST_GROUPS,
+    "OffsetFetch": OFFSET_FETCH,
+}
+# With min_bytes=0, a broker waits only for its tiered storage.
+FETCH_WAIT_MS: Final = 5_000
 TIMEOUT_S: Final = 8.0
 PROBE_S: Final = 1.0
 USE_MIRROR_MAKER: Final = "Use MirrorMaker, as the migration guide describes."
@@ -45,6 +61,11 @@ class SourceError(TimesplitError):
 
 class SourceUnavailableError(TimesplitError):
     """The source did not serve a request, but may do so later."""
+
+
+def describe_error(code: int) -> str:
+    error = ErrorCode(code)
+    return f"The source responds with {error.name} ({error.description})."
 
 
 class SourceBrokers:
@@ -129,18 +150,31 @@ class SourceBrokers:
         self._hung.discard(address)
 
     def _connect(self, address: Address) -> ClientConnection:
-        connection = self._connections[address] = self._connector.open(address, TIMEOUT_S)
+        connection = self._connector.open(address, TIMEOUT_S, before_login=partial(self._check_versions, address))
+        self._connections[address] = connection
         broker = f"The broker {address[0]}:{address[1]}"
-        newest = {one.api_key: one.max_version for one in connection.call(API_VERSIONS, ApiVersionsRequest()).api_keys}
-        if any(newest.get(api.key, -1) < api.version for api in (FETCH, LIST_OFFSETS_V6)):
-            self.close()
-            raise SourceError(f"{broker} does not support the protocol of Kafka 2.8 or later. {USE_MIRROR_MAKER}")
-        self._newest_versions[address] = newest
-        if newest[FETCH.key] < FETCH_BY_ID.version:
-            self.fetch_api = FETCH
         found = connection.call(METADATA, MetadataRequest([], allow_auto_topic_creation=False)).cluster_id
         self.cluster_id = self.cluster_id or found or ""
         if found != self.cluster_id:
             self.close()
             raise SourceError(f"{broker} is in cluster {found}, not {self.cluster_id}. Check advertised.listeners.")
         return connection
+
+    def _check_versions(self, address: Address, connection: ClientConnection) -> None:
+        """Reject a broker that is too old. This precedes the login, whose requests such a broker may not know."""
+        response = connection.call(API_VERSIONS, ApiVersionsRequest())
+        if response.error_code:
+            raise ConnectionError(describe_error(response.error_code))
+        newest = {api.api_key: api.max_version for api in response.api_keys}
+        missing = [
+            f"{name} {api.version}" for name, api in _REQUIRED_APIS.items() if newest.get(api.key, -1) < api.version
+        ]
+        if missing:
+            self.close()
+            raise SourceError(
+                f"The broker {address[0]}:{address[1]} does not support the protocol of Kafka 2.8 or later: it lacks"
+                f" {', '.join(missing)}. {USE_MIRROR_MAKER}"
+            )
+        self._newest_versions[address] = newest
+        if newest[FETCH.key] < FETCH_BY_ID.version:
+            self.fetch_api = FETCH

@@ -1,13 +1,13 @@
 """Detects a source that was truncated and has grown again, by comparing the last record that both sides have."""
 
-from collections.abc import Mapping
+from collections.abc import Generator, Iterator, Mapping
 from typing import Final
 
 from store.records.batches import Buffer, locate_records, split_batches
 
 from ..clients.kafka import BelowLogStartError, KafkaCluster, TopicPartition
 from ..clients.node_client import NodeClient, make_path
-from .progress import TopicProgress, take_results
+from .progress import Comparison, TopicProgress, take_results
 from .risks import stop_diverged
 from .source import Source
 
@@ -23,7 +23,21 @@ class TailComparer:
         self._kafka = kafka
 
     def verify(self, topic: TopicProgress, key: TopicPartition, source_start: int) -> bool:
-        """Return whether the source continues the copy. Otherwise, the topic gets a problem or a delay."""
+        """Return whether the source continues the copy. Otherwise, the topic gets a problem or a delay.
+
+        After a delay, the next call continues the comparison, so that it ends even if many fetches fail.
+        """
+        scope = (self._source.get_epoch(key), source_start, topic.positions[key])
+        comparison = topic.comparisons.pop(key, None)
+        if comparison is None or comparison.scope != scope:
+            comparison = Comparison(scope, self._compare(topic, key, source_start))
+        is_continued = next(comparison.steps)
+        if is_continued is None:
+            topic.comparisons[key] = comparison
+        return bool(is_continued)
+
+    def _compare(self, topic: TopicProgress, key: TopicPartition, source_start: int) -> Iterator[bool | None]:
+        """Yield None whenever the source returns nothing, and finally whether it continues the copy."""
         stop = topic.positions[key]
         for size in WINDOWS:
             if not (window := range(max(source_start, stop - size), stop)):
@@ -31,15 +45,15 @@ class TailComparer:
             window, ours = self._read_target(key, window)
             if not window:
                 break
-            if (theirs := self._read_source(topic, key, window)) is None:
-                return False
+            theirs = yield from self._read_source(topic, key, window)
             if differing := self._find_differences(topic, key, ours, theirs):
                 stop_diverged(topic, key, f"the record at offset {min(differing)} differs from the source's")
-                return False
+                yield False
+                return
             if ours.keys() & theirs.keys():
                 break
             stop = window.start
-        return True
+        yield True
 
     def _find_differences(
         self, topic: TopicProgress, key: TopicPartition, ours: Mapping[int, int], theirs: Mapping[int, int]
@@ -66,13 +80,16 @@ class TailComparer:
             else:
                 return window, found
 
-    def _read_source(self, topic: TopicProgress, key: TopicPartition, window: range) -> dict[int, int] | None:
+    def _read_source(
+        self, topic: TopicProgress, key: TopicPartition, window: range
+    ) -> Generator[None, None, dict[int, int]]:
         offset, found = window.start, dict[int, int]()
         while offset < window.stop:
             fetched = take_results({topic.name: topic}, self._source.fetch({key: offset}, FETCH_BYTES)).get(key)
             if fetched is None or not fetched.offsets:
-                topic.delay = topic.delay or f"Offset {offset} of partition {key[1]} is not stable at the source."
-                return None
+                topic.delay = topic.delay or f"The source returns no records at offset {offset} of partition {key[1]}."
+                yield None
+                continue
             found |= _hash_records(fetched.content, window)
             offset = fetched.offsets.stop
         return found

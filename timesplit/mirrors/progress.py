@@ -1,6 +1,6 @@
 """The progress of one mirrored topic. None of it is stored: a new process derives it from the two clusters."""
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeVar
 from uuid import UUID
@@ -9,6 +9,7 @@ from sharding.api.mirrors import MirrorMark, MirrorResult
 
 from ..clients.kafka import TopicPartition
 from .backlog import Backlog
+from .skipped_offsets import SkippedOffsets
 from .source import Offsets, Results
 
 # A stream has a backlog if it lags by this many offsets, or has loaded this much without catching up.
@@ -24,6 +25,13 @@ class Sample(NamedTuple):
 
     read_ms: int
     ends: Offsets
+
+
+class Comparison(NamedTuple):
+    """A comparison that waits for the source. Its `steps` continue as long as `scope` is unchanged."""
+
+    scope: Hashable
+    steps: Iterator[bool | None]
 
 
 @dataclass(slots=True)
@@ -48,6 +56,9 @@ class TopicProgress:
     positions: dict[TopicPartition, int] = field(default_factory=dict[TopicPartition, int])
     ends: dict[TopicPartition, int] = field(default_factory=dict[TopicPartition, int])
     verified_epochs: dict[TopicPartition, Hashable] = field(default_factory=dict[TopicPartition, Hashable])
+    comparisons: dict[TopicPartition, Comparison] = field(default_factory=dict[TopicPartition, Comparison])
+    # The gaps that have been copied, but not reported yet.
+    skipped: SkippedOffsets = field(default_factory=SkippedOffsets)
     # The first offsets of the open transactions that the last round has reached.
     open_transactions: dict[TopicPartition, int] = field(default_factory=dict[TopicPartition, int])
     goal: Sample | None = None
@@ -121,4 +132,6 @@ def take_results(topics: Mapping[str, TopicProgress], results: Results[K, V]) ->
         topics[name].problem = results.problems[name]
     for name in results.delays.keys() & topics.keys():
         topics[name].delay = results.delays[name]
+    for name in results.advanced & topics.keys():
+        topics[name].step_count += 1
     return results.found

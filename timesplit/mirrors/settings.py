@@ -17,6 +17,9 @@ COPIED_SETTINGS: Final = (
 def fetch_settings(source: Source, names: Iterable[str]) -> Results[str, dict[str, str]]:
     results = source.fetch_configs(names, [*COPIED_SETTINGS, _OLD_TIME_LIMIT])
     for values in results.found.values():
+        # Redpanda reports -1 if it never removes tombstones.
+        if values.get("delete.retention.ms") == "-1":
+            values["delete.retention.ms"] = _UNLIMITED
         # In Kafka 3, the old limit applies in each direction that has no limit of its own (KIP-937).
         if (limit := values.pop(_OLD_TIME_LIMIT, None)) is not None:
             values.update({name: limit for name in _TIME_LIMITS if values.get(name, _UNLIMITED) == _UNLIMITED})

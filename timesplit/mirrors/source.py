@@ -8,7 +8,6 @@ import re
 from base64 import urlsafe_b64encode
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import Path
 from typing import Final, Generic, Literal, NamedTuple, TypeVar
@@ -24,18 +23,26 @@ from store.errors import BatchError, UnsupportedMagicError
 from ..backups.packs import trim_batch
 from ..clients import kafka
 from ..clients.command_config import read_credentials
-from ..clients.connection import DESCRIBE_ACLS, DESCRIBE_CONFIGS, FETCH, METADATA, ResponseT
+from ..clients.connection import DESCRIBE_ACLS, DESCRIBE_CONFIGS, FETCH, ResponseT
 from ..clients.credentials import NO_CREDENTIALS
 from ..clients.kafka import Address, TopicPartition
 from ..clients.listener_selection import Servers
 from ..errors import SettingsError
-from .brokers import LIST_OFFSETS_V6, USE_MIRROR_MAKER, SourceBrokers, SourceError
+from .brokers import (
+    FETCH_WAIT_MS,
+    LIST_OFFSETS_V4,
+    METADATA_WITH_IDS,
+    USE_MIRROR_MAKER,
+    SourceBrokers,
+    SourceError,
+    SourceUnavailableError,
+    describe_error,
+)
+from .gaps import EmptyFetch, UnprovenGapError
+from .leader_log import LeaderLog, Route
 
-METADATA_WITH_IDS: Final = replace(METADATA, version=10)
 BATCHES_MAX: Final = 1 << 13
 PARTITION_BYTES_MIN: Final = 1 << 20
-# With min_bytes=0, a broker waits only for its tiered storage.
-FETCH_WAIT_MS: Final = 5_000
 ANY: Final = 1
 _OLD_FORMAT: Final = f"records in the format of Kafka before 0.11. {USE_MIRROR_MAKER}"
 _CORRUPT: Final = "a corrupt batch at the source. Make another replica its leader."
@@ -53,41 +60,47 @@ class SourceTopic(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """The committed batches within `offsets`, which begin at the requested offset. The other offsets are gaps."""
+    """The committed batches within `offsets`, which begin at the requested offset. The other offsets are gaps.
+
+    `removed` are the gaps in which the source has no record at all, not even an aborted one or a marker.
+    `open_transaction` is the first offset of a transaction that a committed read cannot pass yet.
+    """
 
     offsets: range
     content: memoryview
-    stable_end: int
+    removed: Sequence[range]
+    open_transaction: int | None
 
 
 class Results(Generic[K, V]):
-    """The values found, and by topic why others are missing. `problems` need an operator, and `delays` a retry."""
+    """The values found, and by topic why others are missing. `problems` need an operator, and `delays` a retry.
+
+    `advanced` has the topics that are delayed, but whose proof of a gap has made progress.
+    """
 
     def __init__(self) -> None:
         self.found: dict[K, V] = {}
         self.problems: dict[str, str] = {}
         self.delays: dict[str, str] = {}
+        self.advanced: set[str] = set()
 
     def accept(self, name: str, code: int) -> bool:
         """Return whether a topic's error code means success, and record it otherwise."""
         if code and ErrorCode(code) is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             self.problems[name] = "The source denies access. Add ACLs there for Read and DescribeConfigs on the topic."
         elif code:
-            error = ErrorCode(code)
-            self.delays[name] = f"The source responds with {error.name} ({error.description})."
+            self.delays[name] = describe_error(code)
         return not code
+
+    def delay_omitted(self, names: Iterable[str]) -> None:
+        """Record a delay for the topics that a response has left out without an error."""
+        for name in names:
+            if name not in self.problems:
+                self.delays.setdefault(name, "The source has left the topic out of its response.")
 
     def keep_responses(self, outcomes: Mapping[Address, ResponseT | str], led: _ByLeader) -> dict[Address, ResponseT]:
         self.delays |= {name: one for at, one in outcomes.items() if isinstance(one, str) for name, _ in led[at]}
         return {leader: one for leader, one in outcomes.items() if not isinstance(one, str)}
-
-
-@dataclass(slots=True)
-class _Route:
-    topic_id: bytes
-    leader: Address
-    leader_epoch: int
-    last_fetch: int
 
 
 def load_servers(addresses: str, config: Path | None) -> Servers:
@@ -112,7 +125,7 @@ class Source(ExitStack):
     def __init__(self, servers: Servers) -> None:
         super().__init__()
         self.brokers = self.enter_context(closing(SourceBrokers(servers)))
-        self._routes: dict[TopicPartition, _Route] = {}
+        self._routes: dict[TopicPartition, Route] = {}
         self._fetch_count = 0
 
     def check(self) -> str:
@@ -152,7 +165,10 @@ class Source(ExitStack):
                 if old and old.topic_id == topic.topic_id and old.leader_epoch > one.leader_epoch:
                     self._routes[key] = old
                 elif leader := self.brokers.addresses.get(one.leader_id):
-                    self._routes[key] = _Route(topic.topic_id, leader, one.leader_epoch, old.last_fetch if old else 0)
+                    route = Route(topic.topic_id, leader, one.leader_epoch, old.last_fetch if old else 0)
+                    if old and (old.topic_id, old.leader_epoch) == (route.topic_id, route.leader_epoch):
+                        route.prover = old.prover
+                    self._routes[key] = route
         return results
 
     def get_epoch(self, partition: TopicPartition) -> Hashable:
@@ -173,6 +189,7 @@ class Source(ExitStack):
                 )
             if results.accept(topic.resource_name, topic.error_code):
                 results.found[topic.resource_name] = values
+        results.delay_omitted({resource.resource_name for resource in resources} - results.found.keys())
         return results
 
     def list_offsets(self, keys: Iterable[TopicPartition], which: _Bound) -> Results[TopicPartition, int]:
@@ -181,10 +198,11 @@ class Source(ExitStack):
         led = self._group_by_leader(keys, results)
         epochs = {leader: {key: self._routes[key].leader_epoch for key in led[leader]} for leader in led}
         requests = {one: kafka.make_list_offsets(epochs[one], timestamp, 0) for one in led}
-        for response in results.keep_responses(self.brokers.call_each(LIST_OFFSETS_V6, requests), led).values():
+        for response in results.keep_responses(self.brokers.call_each(LIST_OFFSETS_V4, requests), led).values():
             for name, one in ((topic.name, one) for topic in response.topics for one in topic.partitions):
                 if results.accept(name, one.error_code or (one.offset < 0 and ErrorCode.OFFSET_NOT_AVAILABLE)):
                     results.found[name, one.partition_index] = one.offset
+        results.delay_omitted(key[0] for led_keys in led.values() for key in led_keys if key not in results.found)
         return results
 
     def fetch(self, offsets: Offsets, max_bytes: int, *, is_committed: bool = True) -> Results[TopicPartition, Fetched]:
@@ -209,17 +227,19 @@ class Source(ExitStack):
                 is_first, is_served = key == led[leader][0], part.records or part.error_code
                 if is_first or is_served:
                     self._routes[key].last_fetch = self._fetch_count
-                # Only the first partition is sure to have room, because even an empty tiered read reserves some.
-                if is_first and not is_served and offsets[key] < part.last_stable_offset:
-                    self._skip(results, key, offsets[key], part)
-                elif results.accept(key[0], part.error_code):
-                    try:
+                if not results.accept(key[0], part.error_code):
+                    continue
+                try:
+                    # Only the first partition is sure to have room, because even an empty tiered read reserves some.
+                    if is_first and not is_served and offsets[key] < part.last_stable_offset:
+                        self._skip_proven_gap(results, key, offsets[key], part)
+                    else:
                         results.found[key] = _select_committed(part, offsets[key])
-                    except BatchError as error:
-                        fault = _OLD_FORMAT if isinstance(error, UnsupportedMagicError) else _CORRUPT
-                        results.problems[key[0]] = f"Partition {key[1]} has, from offset {offsets[key]} on, {fault}"
+                except BatchError as error:
+                    fault = _OLD_FORMAT if isinstance(error, UnsupportedMagicError) else _CORRUPT
+                    results.problems[key[0]] = f"Partition {key[1]} has, from offset {offsets[key]} on, {fault}"
         if api is FETCH and results.found:
-            # Kafka 3.0 fetches by name, so the ids are compared afterwards.
+            # Before Kafka 3.1, a fetch names its topics, so the ids are compared afterwards.
             ids = {one.topic_id for one in self.fetch_metadata({name for name, _ in results.found}).topics}
             for key in [key for key in results.found if self._routes[key].topic_id not in ids]:
                 del results.found[key]
@@ -233,17 +253,31 @@ class Source(ExitStack):
             topics.append(FetchTopic(name, topic_id, parts))
         return FetchRequest(max_wait_ms=FETCH_WAIT_MS, max_bytes=max(size, 1), isolation_level=level, topics=topics)
 
-    def _skip(self, into: Results[TopicPartition, Fetched], key: TopicPartition, at: int, part: PartitionData) -> None:
-        """Handle a response that had room for a batch, but is empty below the partition's end.
-
-        The cleaner of Kafka 3 can remove a log's last batch. A slow read from tiered storage is empty too, but
-        compacted topics are never tiered.
-        """
-        policy = self.fetch_configs([key[0]], ["cleanup.policy"]).found.get(key[0], {}).get("cleanup.policy", "")
-        if "compact" in policy and part.preferred_read_replica < 0:
-            into.found[key] = Fetched(range(at, part.last_stable_offset), memoryview(b""), part.last_stable_offset)
+    def _skip_proven_gap(
+        self, results: Results[TopicPartition, Fetched], key: TopicPartition, offset: int, part: PartitionData
+    ) -> None:
+        """Handle a response that had room for a batch, but is empty below the partition's end."""
+        name, index = key
+        route = self._routes[key]
+        empty = EmptyFetch(offset, part.log_start_offset, part.last_stable_offset, part.high_watermark)
+        delay = f"The source returns no records at offset {offset} of partition {index}, which is before its end."
+        gap = range(offset, offset)
+        read_count = route.prover.read_count
+        try:
+            gap = route.prover.find_gap(LeaderLog(self.brokers, key, route), empty)
+        except SourceUnavailableError as error:
+            delay = f"{delay} {error}"
+        except UnprovenGapError as error:
+            delay = (
+                f"{delay} Nothing is skipped, because {error}. If compaction has removed the partition's last records,"
+                " write one more record to it in Kafka."
+            )
+        if route.prover.read_count > read_count:
+            results.advanced.add(name)
+        if gap:
+            results.found[key] = Fetched(gap, memoryview(b""), [gap], _find_open_transaction(part))
         else:
-            into.delays[key[0]] = f"The source returns no records at offset {at} of partition {key[1]}."
+            results.delays[name] = delay
 
     def _group_by_leader(self, keys: Iterable[TopicPartition], results: Results[K, V]) -> _ByLeader:
         led: _ByLeader = {}
@@ -260,4 +294,27 @@ def _select_committed(part: PartitionData, offset: int) -> Fetched:
     end = batches[-1].header.last_offset + 1 if batches else offset
     kept = [one for one in batches if one.header.record_count and one.header.base_offset not in hidden]
     kept[:1] = trim_batch(kept[0], offset, end) if kept else ()
-    return Fetched(range(offset, end), memoryview(b"".join([one.content for one in kept])), part.last_stable_offset)
+    content = memoryview(b"".join([one.content for one in kept]))
+    removed = _find_removed(batches, range(offset, end))
+    return Fetched(range(offset, end), content, removed, _find_open_transaction(part))
+
+
+def _find_removed(batches: Iterable[kafka.RawBatch], offsets: range) -> list[range]:
+    """Return the parts of `offsets` that no batch with records covers."""
+    removed: list[range] = []
+    position = offsets.start
+    for batch in batches:
+        header = batch.header
+        if not header.record_count:
+            continue
+        if header.base_offset > position:
+            removed.append(range(position, header.base_offset))
+        position = max(position, header.last_offset + 1)
+    if position < offsets.stop:
+        removed.append(range(position, offsets.stop))
+    return removed
+
+
+def _find_open_transaction(part: PartitionData) -> int | None:
+    """Return where an open transaction begins. A missing or outdated high watermark does not imply one."""
+    return part.last_stable_offset if 0 <= part.last_stable_offset < part.high_watermark else None

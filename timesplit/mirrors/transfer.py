@@ -5,7 +5,7 @@ and memory is bounded by a few fetches.
 """
 
 import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from concurrent.futures import Executor, Future, wait
 from dataclasses import dataclass, field
 from typing import Final
@@ -33,6 +33,7 @@ BUSY_S: Final = 1.0
 class _Lane:
     keys: set[TopicPartition]
     loads: dict[TopicPartition, MirrorLoad] = field(default_factory=dict[TopicPartition, MirrorLoad])
+    removed: dict[TopicPartition, Sequence[range]] = field(default_factory=dict[TopicPartition, Sequence[range]])
     results: Future[list[MirrorResult]] | None = None
 
 
@@ -62,6 +63,7 @@ class RecordTransfer:
                 self._settle(lane)
         finally:
             wait([lane.results for lane in lanes if lane.results is not None])
+            self._report_skipped(active)
 
     def mark(self, topics: Iterable[TopicProgress], *, is_last: bool = False, is_floor_only: bool = False) -> None:
         """Report how far the topics are complete, from which the node derives their watermarks."""
@@ -70,6 +72,15 @@ class RecordTransfer:
             for (topic, mark), result in zip(marks, self.target.load([one for _, one in marks]), strict=True):
                 if topic.accept(result) and mark.floor_ms is None:
                     topic.record_catch_up(mark.read_ms)
+
+    def _report_skipped(self, topics: Iterable[TopicProgress]) -> None:
+        """Report the gaps when a copy has caught up or stalls, so that a long copy prints few lines."""
+        for topic in topics:
+            is_stalled = topic.problem or topic.delay or topic.open_transactions
+            has_caught_up = topic.goal is None or topic.has_reached(topic.goal)
+            if topic.skipped and (is_stalled or has_caught_up):
+                self.losses.warn(f"Topic {topic.name}: {topic.skipped.describe()}")
+                topic.skipped.clear()
 
     def _scan(self, topics: Iterable[TopicProgress], readable: set[TopicPartition]) -> set[str]:
         """Continue the first pass over the backlogs, and return the topics in which it has advanced."""
@@ -103,6 +114,7 @@ class RecordTransfer:
                 self.losses.check_tombstones(topic, self.target.read_clock_ms())
             if topic.is_active and topic.positions[key] == offsets.start:
                 lane.loads[key] = MirrorLoad(topic.target_id, key[1], offsets.start, offsets.stop, one.content)
+                lane.removed[key] = one.removed
         if lane.loads:
             lane.results = self.threads.submit(self.target.load, [*lane.loads.values()])
         return had_load or bool(found) or not lane.keys.issuperset(positions)
@@ -119,8 +131,8 @@ class RecordTransfer:
             if key not in found or self.source.get_epoch(key) != topic.verified_epochs[key]:
                 found.pop(key, None)
                 readable.discard(key)
-            elif (one := found[key]).stable_end <= one.offsets.stop < topic.ends[key]:
-                topic.open_transactions[key] = one.stable_end
+            elif (blocked_at := _find_blocking_offset(found[key], topic.ends[key])) is not None:
+                topic.open_transactions[key] = blocked_at
                 readable.discard(key)
             elif is_empty:
                 topic.delay = f"The source returns no records for partition {key[1]} at offset {at}."
@@ -137,7 +149,14 @@ class RecordTransfer:
             if result.end_offset > load.offset:
                 topic.unmarked_bytes += len(load.content)
                 topic.step_count += 1
-        lane.loads, lane.results = {}, None
+                topic.skipped.add(key[1], lane.removed[key])
+        lane.loads, lane.removed, lane.results = {}, {}, None
+
+
+def _find_blocking_offset(fetched: Fetched, end: int) -> int | None:
+    """Return the first offset of an open transaction, if the fetch has reached it before the partition's end."""
+    first = fetched.open_transaction
+    return first if first is not None and first <= fetched.offsets.stop < end else None
 
 
 def _has_gap(fetched: Fetched) -> bool:

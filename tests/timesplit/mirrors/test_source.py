@@ -8,6 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from gateway.wire.error_codes import ErrorCode
+from gateway.wire.messages.describe_configs import DescribeConfigsResponse
+from gateway.wire.messages.list_offsets import ListOffsetsResponse
 from store.encoding.compression import Compression
 from store.records.batches import locate_records, split_batches
 from tests.support.fake_kafka import FakeKafka
@@ -94,17 +97,6 @@ def test_partitions_share_one_request_and_take_turns(kafka: FakeKafka, source: S
     assert kafka.request_counts["fetch"] == 3
 
 
-@pytest.mark.parametrize(("policy", "end"), [("compact,delete", 1), ("delete", 0)])
-def test_an_empty_response_is_a_gap_only_in_a_compacted_topic(
-    kafka: FakeKafka, source: Source, policy: str, end: int
-) -> None:
-    kafka.topics["a"].configs["cleanup.policy"] = policy
-    kafka.compact(*A, [0])
-    source.check()
-    results = source.fetch({A: 0}, 9_999)
-    assert results.found[A].offsets.stop == end if end else "offset 0" in results.delays["a"]
-
-
 @pytest.mark.parametrize("version", [12, 13])
 @pytest.mark.parametrize("fault", ["down", "election", "no leader", "recreated"])
 def test_a_fault_delays_only_its_topic_and_changes_the_epoch(
@@ -166,6 +158,47 @@ def test_kafka_2_7_is_rejected(kafka: FakeKafka, source: Source) -> None:
     kafka.versions |= {1: 12, 2: 5, 3: 9}
     with pytest.raises(SourceError, match=r"Kafka 2\.8"):
         source.check()
+
+
+@pytest.mark.parametrize(
+    "versions",
+    [
+        pytest.param({1: 12, 2: 6, 3: 11, 9: 7, 16: 4, 18: 3, 29: 2, 32: 4, 35: 2}, id="Kafka 2.8"),
+        pytest.param({1: 13, 2: 4, 3: 12, 9: 7, 16: 4, 18: 3, 29: 2, 32: 4, 35: 1}, id="Redpanda with topic ids"),
+    ],
+)
+def test_older_api_versions_suffice(kafka: FakeKafka, source: Source, versions: dict[int, int]) -> None:
+    kafka.versions |= versions
+    assert source.check() == kafka.cluster_id
+    assert source.probe_acls() is ErrorCode.SECURITY_DISABLED
+    assert source.list_offsets([A], "end").found == {A: 1}
+    assert source.fetch({A: 0}, 9_999).found[A].offsets == range(1)
+
+
+def test_an_old_broker_is_rejected_before_the_login(kafka: FakeKafka, tmp_path: Path) -> None:
+    kafka.versions[1] = 6
+    path = tmp_path / "source.properties"
+    path.write_text("security.protocol=SASL_PLAINTEXT\nsasl.username=ada\nsasl.password=secret")
+    with (
+        Source(load_servers(kafka.address, path)) as source,
+        pytest.raises(SourceError, match=r"Fetch 12.*MirrorMaker"),
+    ):
+        source.check()
+
+
+def test_redpandas_disabled_removal_of_tombstones_is_an_unlimited_retention(kafka: FakeKafka, source: Source) -> None:
+    kafka.topics["a"].configs["delete.retention.ms"] = "-1"
+    assert fetch_settings(source, ["a"]).found["a"]["delete.retention.ms"] == str(2**63 - 1)
+
+
+def test_a_topic_that_a_response_omits_is_delayed(
+    kafka: FakeKafka, source: Source, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source.check()
+    monkeypatch.setattr(kafka, "_list_offsets", lambda *_: ListOffsetsResponse())
+    monkeypatch.setattr(kafka, "_describe_configs", lambda *_: DescribeConfigsResponse())
+    assert [*source.list_offsets([A], "start").delays] == ["a"]
+    assert [*fetch_settings(source, ["a"]).delays] == ["a"]
 
 
 def test_a_broker_reports_which_versions_it_supports(kafka: FakeKafka, source: Source) -> None:
