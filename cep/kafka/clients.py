@@ -62,6 +62,7 @@ from store.model import source_configs
 from ..engine.pins import TopicSource
 from ..engine.records import ConsumerRecord
 from ..errors import OutputError, SourceError
+from .closing import ClosingClient, ClosingConsumer
 from .column_consumer import ColumnConsumer
 
 METADATA_MAX_AGE_MS = 10_000  # A new partition is discovered within this time.
@@ -151,8 +152,9 @@ class RecordMetadata(Protocol):
 
 
 class ProducerClient(Protocol):
+    """A producer. `discard` closes it."""
+
     async def start(self) -> None: ...
-    async def stop(self) -> None: ...
     async def send(
         self,
         topic: str,
@@ -196,7 +198,7 @@ def new_consumer(
     A consumer with a group reads events and returns them as `Columns`. It raises OffsetOutOfRangeError if its position
     has been deleted, because skipping ahead would produce rows that miss events.
     """
-    consumer = (aiokafka.AIOKafkaConsumer if group is None else ColumnConsumer)(
+    consumer = (ClosingConsumer if group is None else ColumnConsumer)(
         **brokers.login,
         **options,
         bootstrap_servers=brokers.addresses,
@@ -213,7 +215,7 @@ def new_consumer(
 
 async def fetch_high_watermarks(brokers: Brokers, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
     """Return the partitions' high watermarks. A read_committed consumer would report the last stable offsets."""
-    consumer = cast("Consumer", aiokafka.AIOKafkaConsumer(**brokers.login, bootstrap_servers=brokers.addresses))
+    consumer = cast("Consumer", ClosingConsumer(**brokers.login, bootstrap_servers=brokers.addresses))
     try:
         await consumer.start()
         return await consumer.end_offsets(partitions)
@@ -225,6 +227,7 @@ def new_producer(brokers: Brokers) -> ProducerClient:
     producer = aiokafka.AIOKafkaProducer(
         **brokers.login, bootstrap_servers=brokers.addresses, enable_idempotence=True, linger_ms=2
     )
+    ClosingClient.adopt(producer.client)
     return cast("ProducerClient", producer)
 
 
@@ -239,6 +242,7 @@ def new_transactional_producer(
         transaction_timeout_ms=timeout_ms,
         linger_ms=2,
     )
+    ClosingClient.adopt(producer.client)
     return cast("TransactionalProducer", producer)
 
 
@@ -392,6 +396,7 @@ class Topics:
 
     def __init__(self, brokers: Brokers) -> None:
         self._admin = cast("_Admin", _AdminClient(**brokers.login, bootstrap_servers=brokers.addresses))
+        ClosingClient.adopt(self._admin._client)  # noqa: SLF001
 
     async def __aenter__(self) -> Self:
         try:

@@ -10,7 +10,6 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, Protocol, cast
 
-import aiokafka
 from aiokafka.consumer.fetcher import FetchResult
 from aiokafka.errors import CorruptRecordException
 from aiokafka.protocol.fetch import FetchRequest
@@ -20,6 +19,7 @@ from store.errors import StoreError
 from store.records.batches import HEADER_BYTES, MAGIC, MAGIC_POSITION, BatchHeader, locate_records, read_header
 
 from ..engine.columns import Columns
+from .closing import ClosingConsumer
 
 ABORT: Final = b"\0\0\0\0"
 """The key of an abort marker: control record version 0, type 0 (KIP-98)."""
@@ -27,7 +27,7 @@ ABORT: Final = b"\0\0\0\0"
 RecordBytes = dict[TopicPartition, bytes]
 
 
-class ColumnConsumer(aiokafka.AIOKafkaConsumer):
+class ColumnConsumer(ClosingConsumer):
     """A consumer whose `getmany` returns each partition's records as `Columns`.
 
     It decodes whole batches until it has `max_records`. Records in formats before v2 are returned as aiokafka decodes

@@ -25,6 +25,7 @@ from .clients import (
     new_transactional_producer,
     send_offsets,
 )
+from .closing import close_all
 
 ABORT_S: Final = 1.0
 TIMEOUT_MS_MAX: Final = 900_000  # The default of transaction.max.timeout.ms.
@@ -157,12 +158,14 @@ class ExactlyOnce:
         self._is_in_transaction, self._committed = False, dict(offsets)
 
     async def close(self) -> None:
-        if self._producer is not None and self._is_in_transaction:
-            # Abort so that consumers need not wait for the transaction timeout. If the abort fails, they do wait.
-            with suppress(Exception):
-                async with asyncio.timeout(ABORT_S):
-                    await abort(self._producer)
-        await self._discard()
+        try:
+            if self._producer is not None and self._is_in_transaction:
+                # Abort so that consumers need not wait for the transaction timeout. If the abort fails, they do wait.
+                with suppress(Exception):
+                    async with asyncio.timeout(ABORT_S):
+                        await abort(self._producer)
+        finally:
+            await self._discard()
 
     async def _ensure_transaction(self) -> TransactionalProducer:
         assert self._producer is not None, "take_over() has not been called."
@@ -208,4 +211,4 @@ class CompositeDelivery:
         return await self._own.commit(consumer, offsets)
 
     async def close(self) -> None:
-        await asyncio.gather(*(one.close() for one in (self._own, *self._others)))
+        await close_all(*(one.close() for one in (self._own, *self._others)))

@@ -8,11 +8,12 @@ from dataclasses import dataclass
 from typing import Any, Final, cast
 
 import faust
-from aiokafka.client import AIOKafkaClient, CoordinationType
+from aiokafka.client import CoordinationType
 from aiokafka.errors import IllegalGenerationError, NoError, RebalanceInProgressError, UnknownMemberIdError, for_code
 from aiokafka.protocol.group import HeartbeatRequest
 
 from .clients import Brokers, Consumer
+from .closing import ClosingClient
 
 SESSION_S: Final = 10.0
 SESSION_S_MAX: Final = 300.0  # The default limit of every Kafka version is at least this high.
@@ -74,7 +75,7 @@ class Membership:
         self.consumer: Consumer | None = None
         self.is_rebalancing = False
         self._brokers = brokers
-        self._client: AIOKafkaClient | None = None
+        self._client: ClosingClient | None = None
         self._node_id: object = None
 
     def renew(self) -> None:
@@ -95,7 +96,7 @@ class Membership:
             return
         async with asyncio.timeout(self.timeouts.session_s / 2):
             if self._client is None:
-                self._client = AIOKafkaClient(**self._brokers.login, bootstrap_servers=self._brokers.addresses)
+                self._client = ClosingClient(**self._brokers.login, bootstrap_servers=self._brokers.addresses)
                 await self._client.bootstrap()
                 self._node_id = await self._client.coordinator_lookup(CoordinationType.GROUP, coordinator.group_id)
             request = HeartbeatRequest(coordinator.group_id, coordinator.generation, coordinator.member_id)

@@ -57,6 +57,7 @@ from ..kafka.clients import (
     staying_in_group,
     subscribe,
 )
+from ..kafka.closing import close_all
 from ..kafka.deleted_topics import DeletionCheck
 from ..kafka.delivery import AtLeastOnce, CompositeDelivery, Delivery, ExactlyOnce, TransactionTimeout
 from ..kafka.faust_topics import check_readable, check_writable, get_topic_size
@@ -561,7 +562,7 @@ class Runner(Service):
         closing += [part.delivery.close() for part in self._task_outputs.values()]
         self._consumer = self._ticks = None
         self._task_outputs = {}
-        await asyncio.gather(*closing, return_exceptions=True)  # A failed client may also fail to close.
+        await close_all(*closing)
 
     def _get_task_outputs(self, number: int | None) -> TaskOutputs:
         """Return a task's sinks, delivery and changelog, creating them on first use. Each task commits separately."""

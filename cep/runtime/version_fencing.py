@@ -12,7 +12,7 @@ from aiokafka.errors import TransactionalIdAuthorizationFailed
 from ..dsl.streams import MergeOutputs
 from ..engine.app_changes import Action, AppHistory, EarlierGroup, OutputPlan
 from ..engine.layouts import ANY_SINK
-from ..kafka.clients import Brokers, Topics, new_transactional_producer
+from ..kafka.clients import Brokers, Topics, discard, new_transactional_producer
 
 RISK = "If a worker of that version is only paused, it can still commit rows that this version publishes again."
 
@@ -73,5 +73,5 @@ async def _fence(brokers: Brokers, transactional_id: str) -> bool:
     except TransactionalIdAuthorizationFailed:
         return False
     finally:
-        await producer.stop()
+        await discard(producer)
     return True
