@@ -9,8 +9,8 @@ from pathlib import Path
 from .archives import extract_archive
 from .server_process import NodeProcess
 
-LAST_RELEASE = "67c5adb5"
-LAST_FORMAT = 8
+LAST_RELEASE = "3e371eb8"
+LAST_FORMAT = 9
 FORMAT_7_RELEASE = "f4496ee8"
 """An earlier release, for tests of what it did differently from all later ones."""
 ROOT = Path(__file__).parents[2]
