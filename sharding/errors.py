@@ -211,6 +211,10 @@ class TimedOutError(ShardingError):
     """An operation did not complete before its deadline. It may still take effect."""
 
 
+class IndexingError(TimedOutError):
+    """A topic cannot be queried yet, because its stored records are being indexed or sealed. This ends by itself."""
+
+
 class OverloadedError(TimedOutError):
     """Backpressure: too much data is in flight. Nothing was admitted, and the client should wait and retry."""
 

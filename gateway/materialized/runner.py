@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from raft.errors import RaftError
 from sharding.api.streams import StreamApi, WatermarkDescription
-from sharding.errors import ShardingError
+from sharding.errors import IndexingError, ShardingError
 from sharding.services.stream_access import open_stream
 from sharding.shards.watermark_rules import TickRule
 from sharding.topics.configs import is_restoring
@@ -57,7 +57,7 @@ class ViewRunner:
         while True:
             try:
                 await self._step_and_wait()
-            except LookupWaitError:
+            except (LookupWaitError, IndexingError):
                 self._report("")
                 retry_s, healthy_s = STEP_INTERVAL_S, loop.time()
             except (BlockedError, SqlMissingError) as error:

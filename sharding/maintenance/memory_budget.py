@@ -22,12 +22,14 @@ from store.model.events import TIMESTAMP_MS_MIN
 from ..api.admission import RECLAIM_S, SMALL_SHARE
 from ..errors import ShardingError
 from ..shards.shard import Shard
+from ..streams.index_build import IndexBuild
 from ..streams.local_topics import LocalTopic, StreamTopic
 from ..streams.time_services import TimeServices
 from . import memory_rules
+from .backlogs import measure_backlog, seal_backlog
 from .disk_messages import format_size
 from .memory_meter import MemoryMeter, count_pending_events
-from .memory_rules import MemoryState, Relief
+from .memory_rules import BacklogMemory, MemoryState, Relief
 
 ARROW_BYTES: Final = 40 << 20
 LOG_INTERVAL_S: Final = 10.0
@@ -83,6 +85,8 @@ class MemoryBudget:
         self.used_bytes = 0
         self.bytes_max = settings.bytes_max
         self.relief = Relief()
+        # The topics whose backlogs are sealed instead of being indexed.
+        self._sealed_first: set[bytes] = set()
         self._delays_ms: dict[bytes, float] = {}
         self._throttled_until_ms: dict[bytes, int] = {}
         self._meter = MemoryMeter(shards, time, settings.bytes_max)
@@ -136,9 +140,10 @@ class MemoryBudget:
         return {self._get_name(one): self._delays_ms.get(one, 0.0) for one in self._meter.streams}
 
     def _list_live_topics(self) -> list[LocalTopic]:
-        """Return the topics that have events in their live indexes."""
+        """Return the topics that have events in their live indexes, and whose further events will be indexed."""
         by_id = self._time.topics.by_id
-        topics = (by_id.get(topic_id) for topic_id, size in self._meter.streams.items() if size.live_bytes)
+        topic_ids = (topic_id for topic_id, size in self._meter.streams.items() if size.live_bytes)
+        topics = (by_id.get(topic_id) for topic_id in topic_ids if topic_id not in self._sealed_first)
         return [one for one in topics if one is not None and one.live_index is not None and one.live.exists]
 
     # Enforcing the limit.
@@ -189,14 +194,42 @@ class MemoryBudget:
             cache.resize(memory_rules.compute_cache_share(usual_bytes, self.bytes_max, self._pressure))
         if sum(cache.size_bytes for cache in self._caches) < parts["caches"] / 2:
             self._time.heap_trimmer.request()
+        oversized = self._plan_backlogs(own_bytes)
         held, streams = self._find_held_mirrors(), self._meter.streams
-        expected_bytes = own_bytes + sum(streams[one].unindexed_bytes for one in streams.keys() - held)
-        relief = memory_rules.plan_relief(self._meter.list_topics(held), expected_bytes, self.bytes_max, self.state)
-        self.relief = relief._replace(paused=[*relief.paused, *held]) if held else relief
+        unindexed = {*held, *(backlog.topic_id for backlog in oversized)}
+        expected_bytes = own_bytes + sum(streams[one].unindexed_bytes for one in streams.keys() - unindexed)
+        topics = self._meter.list_topics(unindexed)
+        relief = memory_rules.plan_relief(topics, expected_bytes, self.bytes_max, self.state)
+        waiting = [*held, *(backlog.topic_id for backlog in oversized if backlog.is_sampled(self.bytes_max))]
+        self.relief = relief._replace(paused=[*dict.fromkeys([*relief.paused, *waiting])]) if waiting else relief
         self._pause()
-        self._time.sealer.set_urgency(is_urgent=self.relief.is_sealing_urgent)
+        self._time.sealer.set_urgency(is_urgent=self.relief.is_sealing_urgent or bool(self._sealed_first))
         self._throttle(memory_rules.compute_byte_delay_ms(expected_bytes, self.bytes_max))
         self._reject()
+
+    def _plan_backlogs(self, used_bytes: int) -> list[BacklogMemory]:
+        """Return the backlogs of new indexes that do not fit in memory, and mark those that wait for a seal."""
+        backlogs: dict[IndexBuild, BacklogMemory] = {}
+        for topic_id, size in self._meter.streams.items():
+            local = self._time.topics.by_id.get(topic_id)
+            if local is None or local.index_build is None or not local.live.exists:
+                continue
+            if local.is_indexing:
+                backlogs[local.index_build] = measure_backlog(local, local.index_build, size, self._time)
+            else:
+                local.index_build.awaits_seal = False
+        oversized = memory_rules.choose_oversized([*backlogs.values()], used_bytes, self.bytes_max)
+        self._sealed_first = {backlog.topic_id for backlog in oversized if backlog.is_worth_sealing(self.bytes_max)}
+        for build, backlog in backlogs.items():
+            awaits_seal = backlog.topic_id in self._sealed_first and backlog.is_sampled(self.bytes_max)
+            if awaits_seal and not build.awaits_seal:
+                self._logger.info(
+                    "The stored records of topic %s need %s to be indexed, so they are sealed first. Its queries wait.",
+                    self._get_name(backlog.topic_id),
+                    format_size(backlog.indexed_bytes + backlog.unindexed_bytes),
+                )
+            build.awaits_seal = awaits_seal
+        return oversized
 
     def _find_held_mirrors(self) -> list[bytes]:
         """Return the mirrors whose backlogs go on without an index. Only more loads can make their events sealable."""
@@ -214,7 +247,8 @@ class MemoryBudget:
         self._time.indexes.pause(self.relief.paused)
         now_ms = int(asyncio.get_running_loop().time() * 1000)
         for topic_id in self.relief.paused:
-            if topic_id in self._meter.streams and self._pause_warnings.admit(topic_id.hex(), now_ms):
+            is_stuck = topic_id in self._meter.streams and topic_id not in self._sealed_first
+            if is_stuck and self._pause_warnings.admit(topic_id.hex(), now_ms):
                 self._logger.warning("%s", self._time.indexes.explain_pause(topic_id))
 
     def _throttle(self, byte_delay_ms: float) -> None:
@@ -288,7 +322,17 @@ class MemoryBudget:
                     await self._end_split(topic, lifts_hold=topic_id in lifted)
                 except ShardingError as error:
                     self._logger.info("Cannot seal topic %s early: %s", topic.name, error)
+        await self._seal_backlogs()
         return URGENT_SEAL_PAUSE_S if self.relief.is_sealing_urgent else SEAL_PAUSE_S
+
+    async def _seal_backlogs(self) -> None:
+        for topic_id in sorted(self._sealed_first):
+            local = self._time.topics.by_id.get(topic_id)
+            if local is not None and local.awaits_seal:
+                try:
+                    await seal_backlog(local, self._time)
+                except ShardingError as error:
+                    self._logger.info("Cannot seal the backlog of topic %s yet: %s", local.topic.name, error)
 
     async def _end_split(self, topic: StreamTopic, *, lifts_hold: bool) -> None:
         """Raises: ShardingError."""

@@ -40,6 +40,8 @@ FILL_BYTES_PER_S: Final = 200 << 20
 CHECK_MIN_S: Final = 0.05
 CHECK_MAX_S: Final = 1.0
 SEALED_AT_ONCE_MAX: Final = 8
+# A new index is paused only once it has this share of the limit, because fewer events do not show the size of one.
+SAMPLE_SHARE: Final = 1 / 256
 
 
 class MemoryState(IntEnum):
@@ -89,6 +91,21 @@ class TopicMemory(NamedTuple):
         return self.open_bytes + self.closed_bytes + self.held_bytes + self.offset_bytes
 
 
+class BacklogMemory(NamedTuple):
+    """The memory that a new live index has and still needs, and how much of both a seal would make unnecessary."""
+
+    topic_id: bytes
+    indexed_bytes: int
+    unindexed_bytes: int
+    sealable_bytes: int
+
+    def is_sampled(self, bytes_max: int) -> bool:
+        return self.indexed_bytes >= SAMPLE_SHARE * bytes_max
+
+    def is_worth_sealing(self, bytes_max: int) -> bool:
+        return self.sealable_bytes >= NOTABLE_SHARE * bytes_max
+
+
 class Relief(NamedTuple):
     """The response to the memory usage. Topics are given by id, and the live indexes of `paused` stop growing."""
 
@@ -124,6 +141,22 @@ def compute_memory_state(used_bytes: int, topic_bytes: int, bytes_max: int, befo
         if used_bytes > (share - slack) * bytes_max:
             return min(state, max_state)
     return MemoryState.ROOMY
+
+
+def choose_oversized(backlogs: Sequence[BacklogMemory], used_bytes: int, bytes_max: int) -> list[BacklogMemory]:
+    """Choose the backlogs that must not be indexed now. They then take no memory, so their writers are not restricted.
+
+    A backlog that can be sealed is indexed only if that throttles nobody. Any other is indexed if it fits at all.
+    """
+    oversized: list[BacklogMemory] = []
+    for backlog in sorted(backlogs, key=lambda one: one.unindexed_bytes):
+        state = MemoryState.TIGHT if backlog.is_worth_sealing(bytes_max) else MemoryState.SPENT
+        fits = used_bytes + backlog.unindexed_bytes <= dict(THRESHOLDS)[state] * bytes_max
+        if fits or backlog.unindexed_bytes < NOTABLE_SHARE * bytes_max:
+            used_bytes += backlog.unindexed_bytes
+        else:
+            oversized.append(backlog)
+    return oversized
 
 
 def plan_relief(topics: Sequence[TopicMemory], expected_bytes: int, bytes_max: int, state: MemoryState) -> Relief:

@@ -23,10 +23,10 @@ from ..api.consistency import FULLY_FRESH, ConsistencyLevel, Finality
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardingError, TimedOutError
 from ..shards.shard_state import Chain
 from ..streams.as_of import hide_emitted
-from ..streams.consistency_levels import ReadableSnapshot, is_sealed
+from ..streams.consistency_levels import ReadableSnapshot
 from ..streams.live_index import LiveTopic
 from ..streams.local_topics import LocalTopic
-from ..streams.query_snapshots import QuerySnapshot, make_live_sources, overlaps, select_overlapping
+from ..streams.query_snapshots import QuerySnapshot, is_sealed, make_live_sources, overlaps, select_overlapping
 from ..streams.runs.historic_splits import HistoricSplit
 from ..streams.stream import StreamFactory
 from .messages import ReadOptions
@@ -121,7 +121,7 @@ class PartSnapshots:
         if live is not None and (len(live.partitions) <= max(partitions) or not live.remote.isdisjoint(partitions)):
             live = None
         if live is not None:
-            await _wait_indexed(live, point, partitions)
+            await self._wait_indexed(local, point, partitions)
         indexes = () if live is None else live.local_partitions
         for _ in range(SEARCHES_MAX):
             if _lacks_newer_runs(local, part):
@@ -140,6 +140,18 @@ class PartSnapshots:
             for split in unsearched:
                 await self.streams.snapshots.run_in_thread(local, partial(split.find_erased, erasures))
         raise TimedOutError(f"The erasures of topic {local.topic.name!r} keep changing. Retry.")
+
+    async def _wait_indexed(self, local: LocalTopic, point: ReadPoint, partitions: Sequence[int]) -> None:
+        live = local.live
+        try:
+            # A seal may take long, and another replica may not need it.
+            async with asyncio.timeout(0 if local.awaits_seal else CATCH_UP_S):
+                for number in partitions:
+                    index = live.partitions[number]
+                    await index.wait_indexed(min(point.end_offsets[number], index.log.stable_offset))
+        except TimeoutError as error:
+            message = f"The live index did not catch up with the log within {CATCH_UP_S:g} s."
+            raise self.streams.indexes.make_wait_error(local, message) from error
 
     def _assemble(
         self, local: LocalTopic, point: ReadPoint, part: Part, splits: Sequence[HistoricSplit], live: LiveTopic | None
@@ -294,16 +306,6 @@ async def wait_until(is_reached: Callable[[], bool], name: str, wait_s: float = 
         if loop.time() >= deadline_s:
             raise TimedOutError(f"This node did not catch up with {name} within {wait_s:g} s. Retry later.")
         await asyncio.sleep(POLL_S)
-
-
-async def _wait_indexed(live: LiveTopic, point: ReadPoint, partitions: Sequence[int]) -> None:
-    try:
-        async with asyncio.timeout(CATCH_UP_S):
-            for number in partitions:
-                index = live.partitions[number]
-                await index.wait_indexed(min(point.end_offsets[number], index.log.stable_offset))
-    except TimeoutError as error:
-        raise TimedOutError(f"The live index did not catch up with the log within {CATCH_UP_S:g} s.") from error
 
 
 def _find_first_live(local: LocalTopic, sealed: Tick, partition: int) -> int:

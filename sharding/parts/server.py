@@ -21,7 +21,14 @@ from store.runs.manifest import FAULT_COUNTS_FROM, MISTYPED_COUNTS_FROM, TickVal
 
 from ..api.consistency import ConsistencyLevel
 from ..cluster.topics import TopicCache
-from ..errors import NotLeaderError, OffsetNotAvailableError, RemoteStorageError, ShardingError, TimedOutError
+from ..errors import (
+    IndexingError,
+    NotLeaderError,
+    OffsetNotAvailableError,
+    RemoteStorageError,
+    ShardingError,
+    TimedOutError,
+)
 from ..files.registry import Pin
 from ..runtime.expiring_cache import ExpiringCache
 from ..runtime.replica_calls import FINAL_ERRORS, Cause, NodeFailedError, ReplicaCalls
@@ -126,6 +133,8 @@ class PartServer:
             raise NodeFailedError(Cause.FINAL, str(error), class_name) from error
         except RemoteStorageError as error:
             raise NodeFailedError(Cause.UNAVAILABLE, str(error), RemoteStorageError.__name__) from error
+        except IndexingError as error:
+            raise NodeFailedError(Cause.UNAVAILABLE, str(error), IndexingError.__name__) from error
         except (ShardingError, StoreError, RaftError, OSError) as error:
             raise NodeFailedError(self._find_cause(local, partitions, error), str(error)) from error
 

@@ -25,6 +25,7 @@ from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
 from .. import errors
 from ..api.admission import get_ticket
 from ..errors import (
+    IndexingError,
     InvalidConfigError,
     LostSplitError,
     NotLeaderError,
@@ -186,7 +187,7 @@ class ReplicaCalls:
     ) -> tuple[int, R, int]:
         """Send a request to one node after another, beginning with `first`. Return the node, its response and its size.
 
-        Raises: PartUnavailableError, RemoteStorageError, or one of FINAL_ERRORS.
+        Raises: PartUnavailableError, RemoteStorageError, IndexingError, or one of FINAL_ERRORS.
         """
         try:
             body = b"".join(call.request_codec.encode(request))
@@ -317,6 +318,8 @@ def _make_unavailable_error(target: Target, failures: dict[int, NodeFailedError]
     for failure in failures.values():
         if failure.class_name == RemoteStorageError.__name__:
             return RemoteStorageError(str(failure))
+        if failure.class_name == IndexingError.__name__:
+            return IndexingError(str(failure))
     causes = " ".join(f"Node {node_id}: {failure}" for node_id, failure in sorted(failures.items()))
     message = (
         f"Cannot read {target.name}. {causes or 'No node has all of it.'} Retry, and see /health if this persists."

@@ -26,7 +26,7 @@ from ..shards.shard import Shard
 from .as_of import compute_removal_checksum, cover_sealed, hide_emitted, rewind_snapshot
 from .as_of_tokens import TOKEN_FORMAT, AsOfToken, merge_sealed_ticks, parse_query_token, parse_session_offsets
 from .local_topics import LocalTopic, LocalTopics
-from .query_snapshots import QuerySnapshot, QuerySnapshots
+from .query_snapshots import QuerySnapshot, QuerySnapshots, is_sealed
 
 CONFIRM_PAUSE_S: Final = 1.0
 
@@ -192,12 +192,6 @@ class ConsistencyLevels:
         now_s = asyncio.get_running_loop().time()
         since_s = min(now_s if self._topics.has_one_replica(shard) else shard.caught_up_at_s for shard in shards)
         return None if since_s == -math.inf else math.ceil((now_s - since_s) * 1000)
-
-
-def is_sealed(local: LocalTopic, span: TimeRange) -> bool:
-    """Return whether the time range ends at or below the watermark of the runs on this node."""
-    sealed = local.history.sealed
-    return sealed.number > 0 and span.end_ms <= sealed.watermark_ms + 1
 
 
 def _make_no_quorum_error(local: LocalTopic, error: ShardingError) -> NotLeaderError:

@@ -242,6 +242,7 @@ class LivePartition:
         if (found := _locate_chunk(chunk, inflated_bytes_max)) is None:
             return None
         located, unreadable_count, end_offset = found
+        located = self._omit_sealed(located)
         if self._must_reset_dictionaries:
             self._release_dictionaries()
         if self._keys is not None and len(self._keys) > DICTIONARY_SIZE_MAX:
@@ -256,6 +257,15 @@ class LivePartition:
             )
         except LongCheckError:
             return None
+
+    def _omit_sealed(self, located: RecordPositions) -> RecordPositions:
+        """Leave out the events that are in runs, whose strings would stay in the dictionaries of the others."""
+        sealed = self._sealed
+        cut = sealed.cut_offset(self.partition)
+        if not len(located.offsets) or located.offsets[0] >= cut:
+            return located
+        is_live = (located.offsets >= cut) | (located.timestamps > sealed.watermark_ms)
+        return RecordPositions(located.payload, *(column[is_live] for column in located[1:]))
 
     def _add_attributes(
         self, events: DecodedEvents, located: RecordPositions, decoder: AttributeDecoder, *, is_brief: bool

@@ -19,9 +19,17 @@ import anyio.to_thread
 from raft.observers import Observers
 from store.index.tick_emission import Ledger
 
-from ..errors import NotLeaderError, NotReplicatedHereError, ShardingError, UnknownTopicIdError
+from ..errors import (
+    IndexingError,
+    NotLeaderError,
+    NotReplicatedHereError,
+    ShardingError,
+    TimedOutError,
+    UnknownTopicIdError,
+)
 from ..shards.partition_log import DecodedBatchCache, PartitionLog
 from ..shards.shard import Shard
+from .index_build import IndexBuild
 from .live_index import Chunk, DecodedEvents, LivePartition, LiveTopic, PartitionReader, bound_inflated_bytes
 from .local_topics import LocalTopic, LocalTopics
 from .views.visible_ticks import VisibleTicks
@@ -136,8 +144,17 @@ class LiveIndexer:
     def drop(self, local: LocalTopic, error: Exception) -> None:
         """Discard a topic's live index, and fail the queries that wait for it with `error`."""
         self.remove(local.topic.topic_id, error)
-        local.live_index = None
+        local.live_index = local.index_build = None
         self._visible_ticks.forget(local.topic.topic_id)
+
+    def skip_sealed_backlog(self, local: LocalTopic) -> None:
+        """Drop a paused index that a seal has overtaken, so that the next one begins after the sealed records."""
+        if local.index_build is None or local.topic.topic_id not in self._paused:
+            return
+        find_first_live = local.history.find_first_live
+        if any(one.indexed_offset < (find_first_live(one.partition) or 0) for one in local.live.partitions):
+            message = f"Topic {local.topic.name!r} is being indexed from the end of its runs. Retry."
+            self.drop(local, LiveIndexDroppedError(message=message))
 
     def close(self) -> None:
         for restart in self._restarts.values():
@@ -170,6 +187,8 @@ class LiveIndexer:
         )
         live.on_emitted.subscribe(lambda: self._on_emitted(local))
         local.live_index = live
+        shards = self._topics.list_local_shards(topic)
+        local.index_build = IndexBuild(live, shards, lambda: self._topics.last_tick(local.topic), self._topics.now_ms())
         self.add(live)
         self._on_changed(live)
 
@@ -211,7 +230,7 @@ class LiveIndexer:
     def _schedule_rebuild(self, local: LocalTopic) -> None:
         """Mark a topic's index as failed, and schedule its rebuild with exponential backoff."""
         topic_id = local.topic.topic_id
-        local.live_index = None
+        local.live_index = local.index_build = None
         local.is_failed = True
         self._visible_ticks.forget(topic_id)
         pause_s = self._pauses_s.get(local, REBUILD_PAUSE_S)
@@ -247,6 +266,18 @@ class LiveIndexer:
             f" Events stay in memory until they are final and sealed. {remedy}, check with"
             " `timesplit watermark` what holds it back, or raise memory_bytes_max."
         )
+
+    def make_wait_error(self, local: LocalTopic, message: str) -> TimedOutError:
+        """Build the error for a query that stops waiting for a topic's index. `message` is for an unknown cause."""
+        name, pause = local.topic.name, self.explain_pause(local.topic.topic_id)
+        if local.awaits_seal:
+            return IndexingError(
+                f"Topic {name!r} is being indexed. Its stored records do not fit in memory, so they are sealed into"
+                " runs first. It accepts writes meanwhile. Retry later."
+            )
+        if pause is None and local.is_indexing:
+            return IndexingError(f"Topic {name!r} is being indexed. It accepts writes meanwhile. Retry later.")
+        return TimedOutError(pause or message)
 
     def pause(self, topic_ids: Iterable[bytes]) -> None:
         """Pause the indexing of these topics, and resume all others. Queries that wait for an index keep waiting."""
@@ -294,6 +325,7 @@ class LiveIndexer:
         """Index one chunk from each partition that has new records, then emit the ticks that are fully indexed."""
         try:
             await self._index_due(topic, slice_ms)
+            self._end_build_if_complete(topic)
             while topic.emit_next():
                 await self._yield_if_due(slice_ms)
         except Exception as error:
@@ -312,6 +344,11 @@ class LiveIndexer:
             self.remove(topic_id, error)
             if (local := self._topics.by_id.get(topic_id)) is not None:
                 self._schedule_rebuild(local)
+
+    def _end_build_if_complete(self, topic: LiveTopic) -> None:
+        local = self._topics.by_id.get(topic.topic_id)
+        if local is not None and local.index_build is not None and local.index_build.is_complete():
+            local.index_build = None
 
     async def _index_due(self, topic: LiveTopic, slice_ms: int) -> None:
         """Decode small chunks at once, and the others together, because a thread's result waits for a busy loop."""

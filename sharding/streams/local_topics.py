@@ -60,6 +60,7 @@ from ..topics.configs import (
     reads_lines,
     skipped_schemas,
 )
+from .index_build import IndexBuild
 from .live_index import LiveTopic
 from .runs.historic_splits import HistoricSplit, TopicHistory
 from .runs.retention import HistoryBounds
@@ -221,6 +222,8 @@ class LocalTopic:
         self.topic = topic
         self.history = history
         self.live_index: LiveTopic | None = None
+        # Set until the live index has read the records that were stored before it was created.
+        self.index_build: IndexBuild | None = None
         self.prefix_cache: PrefixCache | None = None
         self.ledger_number = 0
         self.mirror_limit = MirrorLimit()
@@ -244,6 +247,16 @@ class LocalTopic:
     def live(self) -> LiveTopic:
         assert self.live_index is not None, f"Topic {self.topic.name!r} has no live index."
         return self.live_index
+
+    @property
+    def is_indexing(self) -> bool:
+        """Whether the live index lacks a part of its backlog that a query would have to read."""
+        return self.index_build is not None and self.index_build.count_unread() > 0
+
+    @property
+    def awaits_seal(self) -> bool:
+        """Whether the live index is paused until its backlog is sealed."""
+        return self.index_build is not None and self.index_build.awaits_seal
 
     @property
     def ledger(self) -> Ledger | None:
@@ -278,6 +291,9 @@ class LocalTopics:
         self._parsed: dict[bytes, tuple[TopicRecord, StreamTopic]] = {}
         self._parsed_as_of = -1
         self._remote_shards: frozenset[int] = frozenset()
+
+    def now_ms(self) -> int:
+        return self._node.now_ms()
 
     # Catalog records.
 

@@ -5,7 +5,7 @@ written, sealed or deleted, provided that the caller has pinned its runs (`Topic
 consumers, each partition ends where its oldest open transaction begins.
 
 `take_fresh` includes all acknowledged writes, `take_applied` all that this replica has applied, and `take_local`
-whatever is readable immediately, which may omit entire splits. `consistency_levels` chooses among them.
+whatever is indexed, which may omit entire splits. `consistency_levels` chooses among them.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ from store.query.prefix_cache import LogPrefix
 from ..api.admission import LedgerMark, QueryAdmission, find_ticket
 from ..api.turns import Turns
 from ..cluster.view_names import split_view_name
-from ..errors import LostSplitError, NotLeaderError, NotReplicatedHereError, TimedOutError
+from ..errors import LostSplitError, NotLeaderError, NotReplicatedHereError
 from ..shards.shard_state import Chain
 from .catch_up import catch_up
 from .live_index import LivePartition, LiveTopic
@@ -117,12 +117,16 @@ class QuerySnapshots:
         return await self._retry(local, lambda: self._try_take_applied(local, span, after))
 
     async def take_local(self, local: LocalTopic, span: TimeRange, after: Sequence[int] | None = None) -> QuerySnapshot:
-        """Take a snapshot of what is readable now, without waiting for the leader or the index's backlog.
+        """Take a snapshot of what is readable now, without waiting for the leader or for an index that lags.
 
-        It contains at least the undamaged runs on this node.
+        It contains at least the undamaged runs on this node. Unless the time range is sealed, it waits for a new index
+        to read its backlog, which may be most of the topic. Raises: TimedOutError.
         """
         with suppress(NotLeaderError, NotReplicatedHereError):
             live = self.indexes.get(local.topic.topic_id) if local.topic.is_live else None
+            if local.is_indexing and not is_sealed(local, span):
+                await self._wait_for_backlog(local)
+                live = self.indexes.get(local.topic.topic_id) if local.topic.is_live else None
             if live is not None:
                 await live.index_deferred()
             await self._find_erased(local, span, () if live is None else live.partitions)
@@ -135,6 +139,22 @@ class QuerySnapshots:
         deleted = [chains[partition].newest.deleted_end if partition in chains else 0 for partition in range(len(ends))]
         deleted_ends = _merge_lower_bounds(deleted, _pad_offsets(after, len(ends)))
         return self._assemble(local, span, (), ends, deleted_ends, local.history.sealed, may_lack=True)
+
+    async def _wait_for_backlog(self, local: LocalTopic) -> None:
+        self._check_worth_waiting(local)
+        try:
+            async with asyncio.timeout(FRESH_DEADLINE_S):
+                while local.is_indexing and not local.live.remote:
+                    with suppress(LiveIndexDroppedError):
+                        for partition in local.live.partitions:
+                            await partition.wait_indexed(partition.log.stable_offset)
+        except TimeoutError as error:
+            raise self.indexes.make_wait_error(local, _describe_index_timeout()) from error
+
+    def _check_worth_waiting(self, local: LocalTopic) -> None:
+        """Raise IndexingError if the index waits for a seal, and another replica may serve the query before that."""
+        if local.awaits_seal and self.topics.other_replicas(local.topic.topic_id):
+            raise self.indexes.make_wait_error(local, "")
 
     def _find_open_chains(self, local: LocalTopic) -> dict[int, Chain]:
         chains: dict[int, Chain] = {}
@@ -185,6 +205,7 @@ class QuerySnapshots:
 
     async def _try_take_fresh(self, local: LocalTopic, span: TimeRange, after: Sequence[int] | None) -> QuerySnapshot:
         """Make one attempt at `take_fresh`."""
+        self._check_worth_waiting(local)
         try:
             async with asyncio.timeout(FRESH_DEADLINE_S):
                 known = self.topics.last_tick(local.topic)
@@ -200,11 +221,11 @@ class QuerySnapshots:
                     # A tick's cut is committed on the partition's leader, but may not have reached this replica yet.
                     await partition.wait_indexed(max(partition.log.stable_offset, tick.cut_offset(partition.partition)))
         except TimeoutError as error:
-            raise TimedOutError(
-                self.indexes.explain_pause(local.topic.topic_id)
-                or f"This replica did not catch up with the leader within {FRESH_DEADLINE_S:g} s. Retry, or query"
+            message = (
+                f"This replica did not catch up with the leader within {FRESH_DEADLINE_S:g} s. Retry, or query"
                 " another node."
-            ) from error
+            )
+            raise self.indexes.make_wait_error(local, message) from error
         await self._find_erased(local, span, live.partitions)
         return self._capture_indexed(local, span, live, tick, after)
 
@@ -212,15 +233,14 @@ class QuerySnapshots:
         if not local.topic.is_live:
             await self._find_erased(local, span)
             return self._capture_scanned(local, span, local.history.sealed, after)
+        self._check_worth_waiting(local)
         live = self.indexes.get(local.topic.topic_id)
         try:
             async with asyncio.timeout(FRESH_DEADLINE_S):
                 for partition in live.partitions:
                     await partition.wait_indexed(partition.log.stable_offset)
         except TimeoutError as error:
-            raise TimedOutError(
-                f"The live index did not catch up with the log within {FRESH_DEADLINE_S:g} s. Retry later."
-            ) from error
+            raise self.indexes.make_wait_error(local, _describe_index_timeout()) from error
         await self._find_erased(local, span, live.partitions)
         return self._capture_indexed(local, span, live, local.history.sealed, after)
 
@@ -406,6 +426,16 @@ def find_ledger_mark(node: TimeNode, name: str) -> LedgerMark | None:
 
     number, total = node.catalog.get_ledger(topic_id).number, sum_numbers()
     return LedgerMark(topic_id, number, read_number)
+
+
+def is_sealed(local: LocalTopic, span: TimeRange) -> bool:
+    """Return whether the time range ends at or below the watermark of the runs on this node."""
+    sealed = local.history.sealed
+    return sealed.number > 0 and span.end_ms <= sealed.watermark_ms + 1
+
+
+def _describe_index_timeout() -> str:
+    return f"The live index did not catch up with the log within {FRESH_DEADLINE_S:g} s. Retry later."
 
 
 def overlaps(left: TimeRange, right: TimeRange) -> bool:

@@ -505,6 +505,7 @@ class TimeServices:
                             message="The live index disagrees with the runs and is being rebuilt. Retry."
                         ),
                     )
+                self.indexes.skip_sealed_backlog(local)
         for manifest in local.history.published:
             self.schemas.request(manifest.missing_schemas)
         self._follow_holders(local)

@@ -63,6 +63,11 @@ class MemoryGroup:
         self._disk = disk
         self._pending: deque[tuple[Index, list[Buffer]]] = deque()
 
+    @property
+    def log_end(self) -> tuple[Term, Index]:
+        entries = self._disk.entries
+        return Term(entries[-1][0] if entries else 0), Index(len(entries))
+
     def replay(self) -> None:
         """Apply the committed entries, after restoring the checkpoint if this is a restart."""
         if self._disk.checkpoint is not None and not self.applied:

@@ -1,4 +1,7 @@
-"""Runs seal jobs on this node, one at a time, for its own topics and for the leaders of others (data format 7).
+"""Runs seal jobs on this node, for its own topics and for the leaders of others (data format 7).
+
+One job runs at a time. The seal of a backlog that does not fit in memory runs beside it, because it can take any time,
+in which the other streams would fill the memory.
 
 A node that seals for another is treated like a deposed leader. It writes the runs under names that no other attempt
 uses, has the leader copy them, and discards its own copy. It never publishes anything.
@@ -36,6 +39,11 @@ INPUT_ATTEMPTS_MAX: Final = 5
 REMOTE_TIMEOUT_MS: Final = 60_000
 REMOTE_OFFSETS_PER_MS: Final = 10
 REMOTE_BYTES_PER_MS: Final = 4_000
+# A backlog can have any size, so a local job's timeout also allows for this rate.
+SLOWEST_OFFSETS_PER_MS: Final = 10
+# How long a job waits for the memory budget to decide whether a new index can read its backlog, and how often it looks.
+DECISION_WAIT_S: Final = 3.0
+DECISION_POLL_S: Final = 0.02
 
 MergeRunner = Callable[[MergeJob], Awaitable[SplitManifest]]
 
@@ -53,7 +61,10 @@ SEAL_SPLIT: Final = ReplicaCall(
 
 
 class SealRunner:
-    """`run_merge` overrides how a job is run. By default, it runs in a worker process for at most `timeout_ms`."""
+    """`run_merge` overrides how a job is run. By default, it runs in a worker process.
+
+    That is killed after `timeout_ms`, or later if the split is too large for that.
+    """
 
     def __init__(  # noqa: PLR0913 - the services that a job needs
         self,
@@ -78,16 +89,16 @@ class SealRunner:
         self._timeout_ms = timeout_ms
         self._limiter = limiter
         self._lock = anyio.Lock()
-        # The topic and the split of the running job.
-        self.topic_id: bytes | None = None
-        self.split_number = 0
+        self._backlog_lock = anyio.Lock()
+        # The topic id and the split number of each running job.
+        self.running: list[tuple[bytes, int]] = []
         self.is_urgent = False
         self.is_serving = False
         calls.serve(SEAL_SPLIT, self._serve)
 
     @property
     def is_busy(self) -> bool:
-        return self._lock.locked()
+        return self._lock.locked() or self._backlog_lock.locked()
 
     async def seal(self, topic: StreamTopic, plan: SealPlan, node_id: int) -> SplitManifest:
         """Have a node write a split's runs, and return once they are on this one.
@@ -132,16 +143,27 @@ class SealRunner:
             except Exception as error:  # noqa: BLE001 - raised below, without an exception group
                 outcome.append(error)
 
-        async with self._lock:
-            self.topic_id, self.split_number = topic_id, number
+        async with await self._choose_lock(topic_id):
+            self.running.append((topic_id, number))
             try:
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(run)
             finally:
-                self.topic_id = None
+                self.running.remove((topic_id, number))
         if isinstance(result := outcome.pop(), Exception):
             raise result
         return result
+
+    async def _choose_lock(self, topic_id: bytes) -> anyio.Lock:
+        local = self._topics.by_id.get(topic_id)
+        if local is None:
+            return self._lock
+        deadline_s = anyio.current_time() + DECISION_WAIT_S
+        while local.is_indexing and not local.awaits_seal:
+            if anyio.current_time() >= deadline_s:
+                break
+            await anyio.sleep(DECISION_POLL_S)
+        return self._backlog_lock if local.awaits_seal else self._lock
 
     async def _deliver(self, topic: StreamTopic, request: SealRequest) -> SplitManifest:
         # The runs must have the current schema, and the local shards all records and markers in the last cut.
@@ -195,4 +217,6 @@ class SealRunner:
     async def _merge(self, job: MergeJob) -> SplitManifest:
         if self._run_merge is not None:
             return await self._run_merge(job)
-        return await merge_in_process(job, self._timeout_ms, is_urgent=self.is_urgent)
+        offset_count = sum(job.end_offsets) - sum(job.first_offsets)
+        timeout_ms = max(self._timeout_ms, offset_count // SLOWEST_OFFSETS_PER_MS)
+        return await merge_in_process(job, timeout_ms, is_urgent=self.is_urgent)

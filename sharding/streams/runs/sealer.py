@@ -103,7 +103,7 @@ class SealingFailure:
 class Sealer:
     """Cuts and seals the topics whose partition 0 this node leads.
 
-    Each topic with closed splits has its own task, but only one merge job runs on this node at a time.
+    Each topic with closed splits has its own task, and `SealRunner` limits the merge jobs that run at a time.
     """
 
     def __init__(  # noqa: PLR0913 - the services that sealing needs
@@ -171,7 +171,7 @@ class Sealer:
 
     def is_sealing(self, topic_id: bytes) -> bool:
         """Return whether this node is sealing a closed split of the topic, for any leader, or checking for one."""
-        return topic_id in self._sealing or topic_id == self._runner.topic_id
+        return topic_id in self._sealing or any(topic_id == job_topic_id for job_topic_id, _ in self._runner.running)
 
     def may_write_freed_records(self, topic_id: bytes) -> bool:
         """Return whether a seal may write records that the logs and packs no longer have.
@@ -181,7 +181,8 @@ class Sealer:
         if (topic := self._topics.find(topic_id)) is None or not topic.makes_runs:
             return self.is_sealing(topic_id)
         last = self._topics.get_history(topic).last_published
-        return topic_id == self._runner.topic_id and last is not None and self._runner.split_number <= last.number
+        numbers = [number for job_topic_id, number in self._runner.running if job_topic_id == topic_id]
+        return last is not None and any(number <= last.number for number in numbers)
 
     def is_busy(self, topic_id: bytes) -> bool:
         """Return whether any seal is merging, the topic has splits to seal, or the sealer is not running yet."""
