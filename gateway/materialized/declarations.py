@@ -19,7 +19,8 @@ from sharding.api.topics import Topic, TopicsApi
 from sharding.errors import ForbiddenError, ShardingError
 from sharding.streams.runs.retention import SAME_AS_TOPIC
 from sharding.topics import configs
-from sharding.topics.history_limits import FOLLOWS_RECORDS, compute_history_limits
+from sharding.topics.deferred_retention import DEFERRAL
+from sharding.topics.history_limits import FOLLOWS_RECORDS, compute_default_history_ms, compute_history_limits
 from store.errors import InvalidQueryError, InvalidSchemaError
 from store.inspection.fix_commands import declare, topics_command
 from store.inspection.topic_warnings import TopicWarning
@@ -112,10 +113,11 @@ class FieldDeclarations:
         # An explicit limit stays, and so does existing history.
         is_plain = not configs.makes_runs(topic.configs) and not configs.is_compacted(topic.configs)
         is_default = int(topic.configs.get(HISTORY, topic.history_retention_ms)) == SAME_AS_TOPIC
+        changes: dict[str, str | None] = dict(settings)
         if is_plain and is_default and self._node.materialized.find_oldest_split(topic.topic_id.bytes) is None:
-            settings[HISTORY] = str(FOLLOWS_RECORDS)
-        await admin.set_topic_configs(topic.name, settings, is_dry_run=True)
-        settings = {**topic.configs, **settings}
+            changes |= DEFERRAL if await admin.supports_deferred_retention() else {HISTORY: str(FOLLOWS_RECORDS)}
+        await admin.set_topic_configs(topic.name, changes, is_dry_run=True, declared_keys=())
+        settings = {name: text for name, text in {**topic.configs, **changes}.items() if text is not None}
         after = dataclasses.replace(topic, configs=settings, schema=configs.parse_topic_schema(settings))
         for other in sorted({*self._iter_blocked(topic, after)} - {view}):
             subject = self._requester and (self._requester, Operation.DESCRIBE, ResourceType.TOPIC, other)
@@ -166,7 +168,7 @@ class FieldDeclarations:
         old, new = before.configs, after.configs
         changes = {name: new.get(name) for name in (*new, *old) if new.get(name) != old.get(name)}
         expected = {name: old.get(name) for name in (*changes, *configs.SCHEMA_NAMES, configs.BINDINGS)}
-        await self._node.topic_admin.set_topic_configs(before.name, changes, expected=expected)
+        await self._node.topic_admin.set_topic_configs(before.name, changes, expected=expected, declared_keys=())
 
     async def list_notices(self, sql: SqlService, definition: ViewDefinition) -> list[TopicWarning]:
         """Call this before `apply`, because it can fail."""
@@ -179,7 +181,8 @@ class FieldDeclarations:
             message, command = f"The statement has {cause} in topic {name!r}.", None
             if configs.makes_runs(after.configs) and not configs.has_events(before.configs):
                 message += " That topic is now a stream, in which * selects only the declared fields."
-                expires = after.configs.get(HISTORY) == str(FOLLOWS_RECORDS) and compute_history_limits(after)[0] >= 0
+                history_ms = int(after.configs.get(HISTORY, compute_default_history_ms(after)))
+                expires = history_ms == FOLLOWS_RECORDS and compute_history_limits(after)[0] >= 0
                 if expires and name == source:  # A lookup table has its own notice.
                     command = topics_command("alter", name, ["--config", f"{HISTORY}=-1"])
                     message += f" Its history follows retention.ms. To keep it forever, run: {command}"

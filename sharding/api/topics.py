@@ -152,6 +152,10 @@ class TopicAdminApi(Protocol):
         """Return whether all nodes can read data format 9."""
         ...
 
+    async def supports_deferred_retention(self) -> bool:
+        """Return whether all nodes know the setting `history.retention.deferred.ms`."""
+        ...
+
     async def supports_paths(self) -> bool:
         """Return whether all nodes can read attributes from nested fields."""
         ...
@@ -190,11 +194,13 @@ class TopicAdminApi(Protocol):
         *,
         is_dry_run: bool = False,
         expected: Mapping[str, str | None] | None = None,
+        declared_keys: Collection[str] | None = None,
     ) -> Sequence[HistoryDeletion]:
         """Change a topic's settings, and return the history that this deletes. A value of None deletes a setting.
 
         `expected` makes this a compare-and-set: ChangedMeanwhileError is raised unless those settings still have the
-        given values. Raises InvalidConfigError for an invalid setting.
+        given values. `declared_keys` has the attributes that the user has named, if the user did not write the setting
+        `schema` itself (`sharding.topics.deferred_retention`). Raises InvalidConfigError for an invalid setting.
         """
         ...
 

@@ -205,7 +205,9 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
     def find_hold(self, now_ms: int) -> HistoryHold | None:
         return hold if (hold := self.history_hold) is not None and now_ms < hold.until_ms else None
 
-    def with_changes(self, changes: Mapping[str, str | None], now_ms: int | None) -> "TopicRecord":
+    def with_changes(
+        self, changes: Mapping[str, str | None], now_ms: int | None, data_format: int = CURRENT_RELEASE.highest
+    ) -> "TopicRecord":
         """Return the record with changed settings, where None deletes one. Without a time, the hold stays as it is."""
         configs = {name: text for name, text in {**self.configs, **changes}.items() if text is not None}
         after = msgspec.structs.replace(self, configs=configs)
@@ -217,7 +219,7 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
                 after = msgspec.structs.replace(after, history_retention_ms=FOLLOWS_RECORDS)
             elif self.history_retention_ms == FOLLOWS_RECORDS:
                 after = msgspec.structs.replace(after, history_retention_ms=-2)
-        hold = compute_hold(self, after, changes, self.find_hold(now_ms), now_ms)
+        hold = compute_hold(self, after, changes, self.find_hold(now_ms), now_ms, data_format=data_format)
         return msgspec.structs.replace(after, history_hold=hold)
 
     def was_added_later(self, partition: int) -> bool:
@@ -743,7 +745,7 @@ class Catalog:
         topic = self.topics.get(topic_id)
         if topic is None or any(topic.configs.get(name) != text for name, text in expected):
             return None
-        changed = topic.with_changes(dict(changes), now_ms)
+        changed = topic.with_changes(dict(changes), now_ms, self.format)
         configs = changed.configs
         if self.manifests.get(topic_id) and self._forbids_runs(configs) and not is_compacted(topic.configs):
             return None

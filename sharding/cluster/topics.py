@@ -7,6 +7,7 @@ from store.index.tick_emission import ViewKind
 from ..api.topics import Topic
 from ..errors import UnknownTopicError, UnknownTopicIdError
 from ..topics.configs import is_view_enabled, parse_topic_schema
+from ..topics.history_limits import compute_default_history_ms
 from .catalog import Catalog, TopicRecord
 from .view_names import split_view_name, view_topic
 
@@ -100,7 +101,7 @@ def make_topic(record: TopicRecord) -> Topic:
         configs=record.configs,
         schema=parse_topic_schema(record.configs),
         retention_ms=record.retention_ms,
-        history_retention_ms=record.history_retention_ms,
+        history_retention_ms=compute_default_history_ms(record),
         recovery_ms=record.recovery_ms,
         reads_header_ids=record.reads_header_ids,
         is_materialized=record.materialized is not None,

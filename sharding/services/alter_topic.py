@@ -76,6 +76,7 @@ async def _set_configs(
     """Apply the changes to settings and schema. Raises ChangedMeanwhileError if the schema changed concurrently."""
     configs = dict(changes.configs)
     expected: dict[str, str | None] = {}
+    declared_keys: list[str] | None = None
     if changes.alters_schema:
         if conflicts := sorted(configs.keys() & {*SCHEMA_NAMES, BINDINGS}):
             raise InvalidRequestError(
@@ -83,6 +84,7 @@ async def _set_configs(
                 " only one way."
             )
         attributes = changes.schema or {}
+        declared_keys = list(attributes)
         should_expand = any(map(implied_path, attributes)) and await node.topic_admin.supports_paths()
         topic = node.topics.get(name)
         before = topic.schema
@@ -99,7 +101,9 @@ async def _set_configs(
         expected = {one: topic.configs.get(one) for one in (*SCHEMA_NAMES, BINDINGS)}
     if not configs:
         return ()
-    return await node.topic_admin.set_topic_configs(name, configs, is_dry_run=is_dry_run, expected=expected)
+    return await node.topic_admin.set_topic_configs(
+        name, configs, is_dry_run=is_dry_run, expected=expected, declared_keys=declared_keys
+    )
 
 
 def _without_column_names(schema: Schema, changes: Mapping[str, str | None]) -> Schema:

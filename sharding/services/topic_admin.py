@@ -44,6 +44,7 @@ from ..maintenance.deletion_forecast import DeletionForecast
 from ..remote.storage import RemoteStorage
 from ..remote.uploads import OBJECT_BYTES_MAX
 from ..topics.configs import (
+    DEFERRED_RETENTION_MIN_FORMAT,
     HEADER_IDS_MIN_FORMAT,
     ICEBERG,
     INDEXES_MIN_FORMAT,
@@ -64,7 +65,8 @@ from ..topics.configs import (
     reads_header_ids,
     schema_configs,
 )
-from ..topics.history_limits import HOLD_MIN_FORMAT
+from ..topics.deferred_retention import find_deferral_changes
+from ..topics.history_limits import HOLD_MIN_FORMAT, RESET_HOLD_MIN_FORMAT
 from ..topics.materialized_rules import check_not_derived, check_view_settings
 from ..topics.mirror_rules import check_mirror_settings
 from ..topics.schemas_topic import SCHEMAS_TOPIC, check_managed_settings, check_unmanaged
@@ -143,6 +145,9 @@ class TopicAdmin:
 
     async def supports_format_9(self) -> bool:
         return await self._formats.wait_if_supported(ZONE_MIN_FORMAT)
+
+    async def supports_deferred_retention(self) -> bool:
+        return await self._formats.wait_if_supported(DEFERRED_RETENTION_MIN_FORMAT)
 
     async def supports_paths(self) -> bool:
         return await self._formats.wait_if_supported(EXTENDED_SYNTAX_MIN_FORMAT)
@@ -250,6 +255,7 @@ class TopicAdmin:
         *,
         is_dry_run: bool = False,
         expected: Mapping[str, str | None] | None = None,
+        declared_keys: Collection[str] | None = None,
     ) -> Sequence[HistoryDeletion]:
         topic = self._topics.get(name)
         if topic.is_view:
@@ -284,6 +290,7 @@ class TopicAdmin:
                 )
         implied = (one for one in (*after, *topic.configs) if after.get(one) != topic.configs.get(one))
         edits = {one: after.get(one) for one in (*changes, *implied)}
+        edits |= find_deferral_changes(topic.configs, edits, declared_keys)
         return await self._apply_configs(topic, edits, expected or {}, is_dry_run=is_dry_run)
 
     async def _apply_changes(self, before: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
@@ -296,11 +303,13 @@ class TopicAdmin:
     ) -> Sequence[HistoryDeletion]:
         """Commit validated changes, and return the history that they delete."""
         now_ms = self._now_ms() if await self._formats.wait_if_supported(HOLD_MIN_FORMAT) else None
+        has_all_holds = await self._formats.wait_if_supported(RESET_HOLD_MIN_FORMAT)
         if (record := self._catalog.topics.get(topic.topic_id.bytes)) is None:
             raise UnknownTopicError(f"Topic {topic.name!r} was deleted.")
-        if now_ms is None:
-            self._check_needs_no_hold(record, changes)
-        deletions = self._forecast.predict_change(record, record.with_changes(changes, now_ms))
+        changed = record.with_changes(changes, now_ms, self._catalog.format)
+        if not has_all_holds:
+            self._check_needs_no_hold(record, changes, changed)
+        deletions = self._forecast.predict_change(record, changed)
         if is_dry_run:
             return deletions
         command = SetConfig(record.topic_id, tuple(changes.items()), tuple(expected.items()), now_ms)
@@ -314,10 +323,19 @@ class TopicAdmin:
             self._cluster.logger.log(logging.INFO if deletion.due_ms is None else logging.WARNING, deletion.message)
         return deletions
 
-    def _check_needs_no_hold(self, record: TopicRecord, changes: Mapping[str, str | None]) -> None:
-        """Raise InvalidConfigError for a change that a node of an older release would apply to the history at once."""
-        hold = record.with_changes(changes, self._now_ms()).history_hold
-        if hold is not None and self._catalog.get_manifests(record.topic_id) and not is_restoring(record.configs):
+    def _check_needs_no_hold(
+        self, record: TopicRecord, changes: Mapping[str, str | None], changed: TopicRecord
+    ) -> None:
+        """Raise InvalidConfigError for a change that a node of an older release would apply to the history at once.
+
+        `changed` is the record that the cluster's data format gives.
+        """
+        now_ms = self._now_ms()
+        hold = record.with_changes(changes, now_ms).history_hold
+        granted = changed.find_hold(now_ms)
+        if hold is None or (granted is not None and granted.limits == hold.limits):
+            return
+        if self._catalog.get_manifests(record.topic_id) and not is_restoring(record.configs):
             kept = " and ".join(f"{name}={limit}" for name, limit in hold.list_held().items())
             raise InvalidConfigError(
                 f"This change would shorten the Parquet history of topic {record.name!r}, which cannot be delayed until"

@@ -36,6 +36,8 @@ AUTO_TIME_FORMAT: Final = "auto"
 HISTORY_REPLICATION: Final = "history.replication"
 REMOTE_STORAGE: Final = "remote.storage.enable"
 ICEBERG: Final = "iceberg.enable"
+HISTORY_RETENTION: Final = "history.retention.ms"
+DEFERRED_RETENTION: Final = "history.retention.deferred.ms"
 STEP_BYTES: Final = "materialized.step.bytes"
 STEP_BYTES_LIMIT: Final = 112 * MIB
 """A step is one log entry, which has at most 128 MiB together with the commands around it."""
@@ -359,6 +361,11 @@ _TIMESPLIT_SETTINGS = (
         " sets it, and otherwise unlimited; -3 means retention.ms in any case.",
         minimum=-3, has_effect=True,
     ),
+    TopicSetting(
+        DEFERRED_RETENTION, "long", None, _integer(-2, -1), True,
+        "Set by CREATE MATERIALIZED VIEW on a topic that it makes a stream. history.retention.ms then defaults to -3,"
+        " and gets this value once you declare attributes yourself.",
+    ),
     _long(
         "history.retention.bytes", -2,
         "The maximum size of a stream's Parquet files, in bytes per partition; -1 means unlimited; -2 means"
@@ -487,6 +494,7 @@ INDEXES_MIN_FORMAT: Final = 6
 RECOVERY_MS_MIN_FORMAT: Final = 7
 """The data format of `recovery.ms`, which a leader of an older release would ignore."""
 SERIES_MIN_FORMAT: Final = 9
+DEFERRED_RETENTION_MIN_FORMAT: Final = 10
 SYNC_SCHEMAS_MIN_FORMAT: Final = 8
 HEADER_IDS_MIN_FORMAT: Final = 7
 """The data format of schema ids in headers. Older nodes do not decode them, and cannot read a GUID in a manifest."""
@@ -511,6 +519,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "sync.schemas": SYNC_SCHEMAS_MIN_FORMAT,
     "sync.source.field": 7,
     STEP_BYTES: 9,
+    DEFERRED_RETENTION: DEFERRED_RETENTION_MIN_FORMAT,
     "remote.copy.lag.ms": 9,
     "remote.copy.lag.bytes": 9,
     "errors.deadletterqueue.group.enable": 9,
@@ -860,7 +869,7 @@ def config_entries(
                 name=name,
                 value=text,
                 is_default=name not in configs,
-                is_read_only=name in {*SCHEMA_NAMES, BINDINGS, SERIES, "schema.registry.managed"},
+                is_read_only=name in {*SCHEMA_NAMES, BINDINGS, SERIES, DEFERRED_RETENTION, "schema.registry.managed"},
                 is_sensitive=False,
                 kind=setting.kind,
                 documentation=setting.documentation,

@@ -10,10 +10,12 @@ from typing import Final, Protocol
 
 import msgspec
 
-from .configs import get_config, get_int_config
+from .configs import DEFERRED_RETENTION, HISTORY_RETENTION, get_config, get_int_config, is_restoring, makes_runs
 
 HOLD_MS: Final = 72 * 3_600_000
 HOLD_MIN_FORMAT: Final = 9
+RESET_HOLD_MIN_FORMAT: Final = 10
+"""From this data format on, a reset of the history's own limit is also delayed if the change lowers `retention.*`."""
 UNLIMITED: Final = -1
 FOLLOWS_RECORDS: Final = -3
 """The `history.retention.ms` that follows `retention.ms` even if the topic does not set that. It needs format 9."""
@@ -49,14 +51,20 @@ def compute_record_limits(topic: RetentionSettings) -> Limits:
     return _read_retention(topic) if _is_expiring(topic) else (UNLIMITED, UNLIMITED)
 
 
+def compute_default_history_ms(topic: RetentionSettings) -> int:
+    """Return the `history.retention.ms` that applies if the topic does not set it."""
+    return FOLLOWS_RECORDS if DEFERRED_RETENTION in topic.configs else topic.history_retention_ms
+
+
 def compute_history_limits(topic: RetentionSettings, hold: HistoryHold | None = None) -> Limits:
     """Return the history's limits under a hold that is in force, or else as the settings have them."""
     configs = topic.configs
     if not _is_expiring(topic):
         return UNLIMITED, UNLIMITED
-    if (age_ms := int(configs.get("history.retention.ms", topic.history_retention_ms))) < UNLIMITED:
+    age_ms, size_bytes = _read_history_settings(topic)
+    if age_ms < UNLIMITED:
         age_ms = int(configs.get("retention.ms", topic.retention_ms if age_ms == FOLLOWS_RECORDS else UNLIMITED))
-    if (size_bytes := get_int_config(configs, "history.retention.bytes")) < UNLIMITED:
+    if size_bytes < UNLIMITED:
         size_bytes = get_int_config(configs, "retention.bytes")
     held_ms, held_bytes = (None, None) if hold is None else hold.limits
     return age_ms if held_ms is None else held_ms, size_bytes if held_bytes is None else held_bytes
@@ -68,24 +76,52 @@ def compute_hold(
     changes: Mapping[str, str | None],
     hold: HistoryHold | None,
     now_ms: int,
+    *,
+    data_format: int,
 ) -> HistoryHold | None:
     """Return the hold after a change of settings. `hold` is the one that was in force until then.
 
     A hold ends early only if the change names a limit for the history itself, or if that limit is no longer shorter.
     Even a lower `retention.ms` keeps it, because that is how people try to undo the change that caused it.
+    Replicas derive the hold from the log, so each data format keeps its rule.
     """
     until_ms = 0 if hold is None else hold.until_ms
     held: list[int | None] = [None, None] if hold is None else [*hold.limits]
     old, new = compute_history_limits(before), compute_history_limits(after)
     for at, name in enumerate(HISTORY_SETTINGS):
         is_lowered = _is_shorter(_read_retention(after)[at], _read_retention(before)[at])
-        if (text := changes.get(name)) is not None and (int(text) >= UNLIMITED or int(text) == FOLLOWS_RECORDS):
+        is_following = _follows_records(before, at) and _follows_records(after, at)
+        # A restore replaces the temporary limits under which it has loaded the topic.
+        is_intended = is_lowered and (
+            is_following or is_restoring(before.configs) or data_format < RESET_HOLD_MIN_FORMAT
+        )
+        if _chooses_limit(before, changes, name):
             held[at] = None
-        elif _is_shorter(new[at], old[at]) and not is_lowered:
+        elif _is_shorter(new[at], old[at]) and not is_intended:
             until_ms, held[at] = max(until_ms, now_ms + HOLD_MS), compute_history_limits(before, hold)[at]
         elif (limit := held[at]) is not None and not _is_shorter(new[at], limit):
             held[at] = None
     return None if held == [None, None] else HistoryHold(until_ms, (held[0], held[1]))
+
+
+def _chooses_limit(before: RetentionSettings, changes: Mapping[str, str | None], name: str) -> bool:
+    """Return whether a change gives the history's setting a limit, or starts a history that follows the records."""
+    text = changes.get(name)
+    if text is not None:
+        return int(text) >= UNLIMITED or int(text) == FOLLOWS_RECORDS
+    is_deferring = changes.get(DEFERRED_RETENTION) is not None and DEFERRED_RETENTION not in before.configs
+    is_plain = not makes_runs(before.configs) and _follows_records(before, 0)
+    return name == HISTORY_RETENTION and is_deferring and is_plain
+
+
+def _follows_records(topic: RetentionSettings, at: int) -> bool:
+    """Return whether `retention.*` decides the history's limit at this position of `Limits`."""
+    return _is_expiring(topic) and _read_history_settings(topic)[at] < UNLIMITED
+
+
+def _read_history_settings(topic: RetentionSettings) -> Limits:
+    age_ms = int(topic.configs.get(HISTORY_RETENTION, compute_default_history_ms(topic)))
+    return age_ms, get_int_config(topic.configs, "history.retention.bytes")
 
 
 def _is_expiring(topic: RetentionSettings) -> bool:

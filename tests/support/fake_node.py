@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from types import SimpleNamespace
 
 from sharding.api.admission import QueryAdmission
@@ -566,6 +566,7 @@ class FakeTopicAdmin(FakeService):
         *,
         is_dry_run: bool = False,
         expected: Mapping[str, str | None] | None = None,
+        declared_keys: Collection[str] | None = None,
     ) -> Sequence[HistoryDeletion]:
         self._node.topics.get(name)
         unknown = set(changes) - {"retention.ms", "cleanup.policy"}

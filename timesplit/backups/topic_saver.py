@@ -14,6 +14,7 @@ from typing import NamedTuple
 from sharding.api.backups import HistoryState, PartitionSources, TickRecord
 from sharding.streams.runs.retention import SAME_AS_TOPIC
 from sharding.topics.configs import has_events, is_tiered, makes_runs
+from sharding.topics.deferred_retention import choose_history_setting
 from store.errors import BatchError
 from store.model.events import TIMESTAMP_MS_MIN
 from store.packs.format import NEVER
@@ -322,12 +323,13 @@ class TopicSaver:
         if self.source.retention_ms != -1:
             configs["retention.ms"] = str(self.source.retention_ms)
         default_ms = SAME_AS_TOPIC if history is None else history.default_retention_ms
-        history_ms = int(own.get("history.retention.ms", default_ms))
+        setting = choose_history_setting(own)
+        history_ms = int(own.get(setting, default_ms))
         if history_ms != SAME_AS_TOPIC:
-            configs["history.retention.ms"] = str(history_ms)
+            configs[setting] = str(history_ms)
         elif self._has_ticks and "retention.ms" in configs.keys() - own.keys():
             # Runs follow `retention.ms` only if the topic sets it, which the restored topic will.
-            configs["history.retention.ms"] = "-1"
+            configs[setting] = "-1"
         return configs
 
     def _make_result(self, topic: SavedTopic) -> TopicBackupResult:

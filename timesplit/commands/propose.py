@@ -1,14 +1,18 @@
 """`timesplit topics propose`: suggest attributes and a time field from a topic's records."""
 
+from collections.abc import Mapping
 from typing import cast
 
 import click
+
+from sharding.topics.deferred_retention import confirm_attributes
 
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, Row, get_rows, make_path
 from .connection_options import node_options, topic_argument
 from .data_warnings import check_topic, show_warnings
 from .tables import show_json, show_table
+from .topic_retention import show_keep_command, show_retention
 
 
 @click.command(name="propose")
@@ -24,18 +28,15 @@ def command(topic: str, address: NodeTarget, *, should_apply: bool, is_json: boo
     """Suggest attributes and a time field from a topic's newest records."""
     client = NodeClient(address)
     found = client.request_object("GET", make_path("topics", topic, "proposal"))
-    attributes = get_rows(found, "attributes")
-    changes: dict[str, object] = {}
-    if attributes:
-        changes["schema"] = {one["name"]: one["declaration"] for one in attributes}
-    if value_format := found.get("value_format"):
-        changes["configs"] = {"value.format": value_format}
-    if is_applied := should_apply and bool(changes):
-        client.request_object("PATCH", make_path("topics", topic), body=changes)
+    is_applied = should_apply and bool(found["attributes"] or found.get("value_format"))
+    description = _apply_proposal(client, topic, found) if should_apply else {}
     if is_json:
         show_json({**found, "applied": is_applied})
     else:
         _show_proposal(topic, found, is_applied=is_applied)
+    if description.get("schema"):
+        show_retention(description)
+        show_keep_command(topic, description)
     if (time := cast("Row | None", found["time"])) is not None and (copy := time.get("copy_command")):
         problem = (
             f"The timestamps of the stored records differ from {time['path']}, and --time affects only new records."
@@ -49,6 +50,20 @@ def command(topic: str, address: NodeTarget, *, should_apply: bool, is_json: boo
         reason = "because of their names or the limit on attributes"
         show_warnings([f"Fields that were left out {reason}: {found['omitted']:,}."])
     check_topic(client, topic)
+
+
+def _apply_proposal(client: NodeClient, topic: str, proposal: Row) -> Row:
+    """Change the topic as proposed, and return its description."""
+    path = make_path("topics", topic)
+    configs: dict[str, object] = {}
+    if proposal.get("value_format"):
+        configs["value.format"] = proposal["value_format"]
+    schema = {attribute["name"]: attribute["declaration"] for attribute in get_rows(proposal, "attributes")}
+    if schema:
+        return client.request_object("PATCH", path, body={"schema": schema, "configs": configs})
+    description = client.request_object("GET", path)
+    configs |= confirm_attributes(cast("Mapping[str, str]", description["configs"] or {}))
+    return client.request_object("PATCH", path, body={"configs": configs}) if configs else description
 
 
 def _show_proposal(topic: str, found: Row, *, is_applied: bool) -> None:

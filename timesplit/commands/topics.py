@@ -8,7 +8,6 @@ from typing import cast
 import click
 import orjson
 
-from sharding.maintenance.disk_messages import RetentionLimits
 from store.model.identifiers import split_at_commas, unquote_name
 
 from ..clients.node_address import NodeTarget
@@ -30,6 +29,7 @@ from .event_time_options import (
 from .tables import show_json, show_table
 from .time_options import format_timestamp, parse_time_ms
 from .topic_copy import run_copy
+from .topic_retention import format_retention, show_keep_command, show_retention
 
 COMPUTED = re.compile(r"(.+?)(=)\s*(double\s*=.*)")
 INDEXES_HELP = "All attributes to index for lookups by value, comma-separated. Use _key for the record key."
@@ -81,7 +81,7 @@ def describe(topic: str, address: NodeTarget, *, is_json: bool) -> None:
             if isinstance(promoted_ms := source["promoted_ms"], int):
                 facts["promoted"] = format_timestamp(promoted_ms)
         retention = cast("Row", facts.pop("retention", {}))
-        facts |= _format_retention(retention)
+        facts |= format_retention(retention)
         show_table([{"property": name, "value": value} for name, value in facts.items()])
         if pending := retention.get("pending_deletion"):
             show_warnings([str(cast("Row", pending)["message"])])
@@ -230,9 +230,12 @@ def alter(  # noqa: PLR0913 - one parameter per option
     settings = cast("Mapping[str, str]", found["configs"] or {})
     for name in changes:
         click.echo(f"{name} = {settings[name]}" if name in settings else f"{name} now has its default value.")
-    if any(name.removeprefix("history.").startswith(("retention.", "cleanup.")) for name in changes):
-        for name, text in _format_retention(cast("Row", found.get("retention", {}))).items():
-            click.echo(f"{name}: {text}", err=True)
+    is_declaring = bool(attributes) or changes.get("schema") is not None
+    is_limiting = any(name.removeprefix("history.").startswith(("retention.", "cleanup.")) for name in changes)
+    if is_declaring or is_limiting:
+        show_retention(found)
+    if is_declaring:
+        show_keep_command(topic, found)
     _show_time_advice(topic, time, found)
     if partitions is not None:
         click.echo(f"Topic {topic} now has {_format_partition_count(found)}.")
@@ -324,21 +327,6 @@ def _format_kind(topic: Row) -> str:
         return "materialized view" if topic.get("is_materialized") else "topic"
     at_ms = cast("Row", topic["mirror"])["caught_up_ms"]
     return f"mirror, caught up at {format_timestamp(at_ms)}" if isinstance(at_ms, int) else "mirror, not caught up yet"
-
-
-def _format_retention(retention: Row) -> dict[str, str]:
-    """Describe the limits that are in force. A node of an older release reports none."""
-    limits = {
-        name: RetentionLimits(cast("int", limit["age_ms"]), cast("int", limit["size_bytes"]))
-        for name in ("records", "history", "next_history")
-        if (limit := cast("Row | None", retention.get(name)))
-    }
-    if not limits:
-        return {}
-    history = str(limits["history"])
-    if "next_history" in limits:
-        history += f"; from {format_timestamp(cast('int', retention['next_history_ms']))}, {limits['next_history']}"
-    return {"record retention": str(limits["records"]), "history retention": history}
 
 
 def _show_schema_change(

@@ -7,6 +7,7 @@ from sharding.shards.retimer import GROWTH_BYTES_MAX
 from sharding.streams.runs.retention import SAME_AS_TOPIC
 from sharding.topics.configs import (
     BINDINGS,
+    DEFERRED_RETENTION,
     INT_MAX,
     LONG_MAX,
     SCHEMA_NAMES,
@@ -16,6 +17,7 @@ from sharding.topics.configs import (
     parse_topic_schema,
     schema_configs,
 )
+from sharding.topics.deferred_retention import choose_history_setting, find_deferral_changes
 from store.model.schema import alter_schema
 
 from .chunks import CHUNK_BYTES
@@ -48,8 +50,11 @@ def inherit_configs(
         inherited["retention.ms"] = str(retention_ms)
         # Runs follow `retention.ms` only if the topic sets it, which the source does not.
         history_ms = -1 if history_retention_ms == SAME_AS_TOPIC else history_retention_ms
-    if history_ms != SAME_AS_TOPIC:
-        inherited.setdefault("history.retention.ms", str(history_ms))
+    setting = choose_history_setting(configs)
+    if setting == DEFERRED_RETENTION and history_ms == -1:
+        inherited[setting] = "-1"
+    elif history_ms != SAME_AS_TOPIC:
+        inherited.setdefault(setting, str(history_ms))
     if options.configs.get("event.time.path"):
         return merge_configs(inherited, {"message.timestamp.type": None, "event.time.format": options.inferred_format})
     return inherited
@@ -61,7 +66,8 @@ def apply_options(configs: Mapping[str, str], options: CopyOptions) -> dict[str,
     if not options.attributes:
         return changed
     schema = alter_schema(parse_topic_schema(changed), options.attributes, should_expand_names=True)
-    return apply_config_changes(changed, {**dict.fromkeys((*SCHEMA_NAMES, BINDINGS)), **schema_configs(schema)})
+    changes = {**dict.fromkeys((*SCHEMA_NAMES, BINDINGS)), **schema_configs(schema)}
+    return apply_config_changes(changed, changes | find_deferral_changes(changed, changes, options.attributes))
 
 
 def make_overrides(configs: Mapping[str, str]) -> dict[str, str | None]:

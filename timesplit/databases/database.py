@@ -21,6 +21,7 @@ from sharding.services.insert_lateness import Lateness, read_event_times
 from sharding.services.inserts import Outcome, Stored, list_failures
 from sharding.topics.batch_builder import NewRecord
 from sharding.topics.configs import has_events
+from sharding.topics.deferred_retention import confirm_attributes
 from store.errors import InvalidSchemaError, StoreError
 from store.inspection.proposal import Proposal
 from store.model.blocks import Int64Array
@@ -229,7 +230,11 @@ class Database:
         """
         proposal = self._node.propose(_check_topic_name(topic))
         schema = {one.name: one.declaration for one in proposal.attributes}
-        configs = {} if proposal.value_format is None else {"value.format": proposal.value_format}
+        configs: dict[str, str | None] = {}
+        if proposal.value_format is not None:
+            configs["value.format"] = proposal.value_format
+        if apply and not schema:
+            configs |= confirm_attributes(self._node.topic(topic).configs)
         if apply and (schema or configs):
             self.alter_topic(topic, schema=schema or None, configs=configs)
         return proposal

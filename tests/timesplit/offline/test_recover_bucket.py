@@ -22,6 +22,7 @@ from sharding.remote.ownership import Ownership
 from sharding.remote.s3_location import S3Location
 from sharding.shards.commands.splits import RaiseLogStart
 from sharding.streams.runs import evictor, seal_runner, uploader
+from sharding.topics.configs import DEFERRED_RETENTION
 from store.model.events import TimeRange
 from tests.support.async_tests import run_test
 from tests.support.built_in_registry import RegistryClient, record_schema
@@ -115,7 +116,8 @@ async def build_stages(stages: Stages) -> None:
         await capture("early")
         copy_running(stages.folder / "node3", stages.folder / "early")
         await admin.delete_topic("gone")
-        await admin.create_topic(NewTopic(name="later", configs={"retention.ms": "12345678", **UNLIMITED_HISTORY}))
+        configs = {"retention.ms": "12345678", DEFERRED_RETENTION: "-2", **UNLIMITED_HISTORY}
+        await admin.create_topic(NewTopic(name="later", configs=configs))
         await admin.set_topic_configs("later", dict.fromkeys(UNLIMITED_HISTORY))
         stages.schema_id = await RegistryClient(assembly).register("t-value", SCHEMA)
         async with paused_service("run uploads"):
@@ -195,7 +197,7 @@ async def test_the_cluster_has_what_the_bucket_knows_and_changes_no_object(stage
         assert (await query(node), await consume(node, "t"), await consume(node, "p")) == (EVENTS, EVENTS, batch(3))
         assert await read_view(node) == stages.view
         assert {one.has_field_ids for one in node.streams.get("t").describe_sealed_splits()} == {True}
-        assert node.catalog.find_topic("later").configs["retention.ms"] == "12345678"
+        assert node.catalog.find_topic("later").configs == {"retention.ms": "12345678", DEFERRED_RETENTION: "-2"}
         retention = node.topic_admin.describe_retention(node.topics.get("later"))
         assert (retention.history.age_ms, retention.next_history.age_ms) == (-1, 12345678)
         assert (await RegistryClient(assembly).get(f"/schemas/ids/{stages.schema_id}"))["schema"] == SCHEMA

@@ -22,6 +22,8 @@ pytestmark = pytest.mark.virtual_time
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 AGE, SIZE = "history.retention.ms", "history.retention.bytes"
 RAISE = {"retention.ms": "30"}
+STREAM = {"view.enabled": "true"}
+DEFERRED = {"history.retention.deferred.ms": "-2"}
 
 
 @pytest.mark.parametrize(
@@ -41,6 +43,17 @@ RAISE = {"retention.ms": "30"}
         ({"retention.ms": "7", AGE: "90"}, [{AGE: None}], (90, -1), (7, -1)),
         ({"retention.ms": "7", AGE: "90"}, [{AGE: None}, {"retention.ms": "100"}], (100, -1), (100, -1)),
         ({"retention.bytes": "5", SIZE: "-1"}, [{SIZE: None}], (-1, -1), (-1, 5)),
+        ({AGE: "-1"}, [{AGE: None, "retention.ms": "3"}], (-1, -1), (3, -1)),
+        ({AGE: "90"}, [{AGE: "-2", "retention.ms": "3"}], (90, -1), (3, -1)),
+        ({SIZE: "-1"}, [{SIZE: None, "retention.bytes": "5"}], (-1, -1), (-1, 5)),
+        ({SIZE: "9", "retention.bytes": "7"}, [{SIZE: None, "retention.bytes": "5"}], (-1, 9), (-1, 5)),
+        ({AGE: "-3"}, [{AGE: None, "retention.ms": "3"}], (3, -1), (3, -1)),
+        ({AGE: "-1"}, [{AGE: "3", "retention.ms": "3"}], (3, -1), (3, -1)),
+        ({"cleanup.policy": ""}, [{"cleanup.policy": None, "retention.ms": "3"}], (-1, -1), (3, -1)),
+        ({AGE: "-1", "restoring": "true"}, [{AGE: None, "restoring": None, "retention.ms": "3"}], (3, -1), (3, -1)),
+        ({}, [STREAM | DEFERRED], (7, -1), (7, -1)),
+        (STREAM, [DEFERRED], (-1, -1), (7, -1)),
+        (STREAM | DEFERRED | {AGE: "-1"}, [DEFERRED | {AGE: None}], (-1, -1), (7, -1)),
         ({"retention.ms": "7", "cleanup.policy": "compact"}, [{"cleanup.policy": None}], (-1, -1), (7, -1)),
     ],
 )
@@ -58,6 +71,11 @@ def test_a_second_shortening_gets_its_own_72_hours_and_an_ended_hold_does_not_re
     record = record.with_changes(RAISE, 0)
     assert record.with_changes({SIZE: None}, 10).history_hold.until_ms == HOLD_MS + 10
     assert record.with_changes({SIZE: None}, HOLD_MS).history_hold.limits == (None, 9)
+
+
+def test_a_log_of_data_format_9_gives_the_same_record_as_on_its_release():
+    record = TopicRecord(b"t" * 16, "t", 1, {AGE: "-1"}, 0, (1,), retention_ms=7)
+    assert record.with_changes({AGE: None, "retention.ms": "3"}, 0, data_format=9).history_hold is None
 
 
 async def create_old_history(node):
@@ -158,6 +176,33 @@ async def test_an_older_format_rejects_the_change_until_it_decides_about_the_his
         await node.create("empty", retention_ms="5", history_retention_ms="-1")
         await node.node.topic_admin.set_topic_configs("empty", {AGE: None})
         assert not any(one.history_hold for one in node.node.catalog.topics.values())
+
+
+@pytest.mark.parametrize(("own", "lowered"), [(AGE, "retention.ms"), (SIZE, "retention.bytes")])
+async def test_a_lower_retention_does_not_hurry_the_reset_of_the_historys_own_limit(tmp_path, own, lowered):
+    async with time_node(tmp_path, FakeClock()) as node:
+        await create_old_history(node)
+        await node.node.topic_admin.set_topic_configs("t", {own: "-1"})
+        (deletion,) = await node.node.topic_admin.set_topic_configs("t", {own: None, lowered: "1"})
+        assert (deletion.event_count, deletion.due_ms) == (4, node.clock.now_ms() + HOLD_MS)
+        assert await expire_and_count(node) == 6
+        advance(node, HOLD_MS)
+        assert await expire_and_count(node) == 2
+
+
+async def test_data_format_9_rejects_only_the_changes_that_it_cannot_delay(tmp_path, monkeypatch):
+    monkeypatch.setattr("sharding.cluster.format_version.find_common_format", lambda *_: 9)
+    async with time_node(tmp_path, FakeClock()) as node:
+        await create_old_history(node)
+        admin = node.node.topic_admin
+        assert node.node.catalog.format == 9
+        await admin.set_topic_configs("t", {AGE: "-1"})
+        with pytest.raises(InvalidConfigError, match=f"{AGE}=-1"):
+            await admin.set_topic_configs("t", {AGE: None, "retention.ms": "1"})
+        (deletion,) = await admin.set_topic_configs("t", {AGE: None, "retention.ms": str(30 * DAY_MS)})
+        assert deletion.due_ms == node.clock.now_ms() + HOLD_MS
+        await admin.set_topic_configs("t", {"retention.ms": "1"})
+        assert await expire_and_count(node) == 6
 
 
 async def test_every_node_reports_the_hold_and_a_new_leader_keeps_to_it(tmp_path, caplog):

@@ -1,0 +1,54 @@
+"""Prints the limits that are in force for a topic's records and its history."""
+
+from collections.abc import Mapping
+from typing import Final, cast
+
+import click
+
+from sharding.maintenance.disk_messages import RetentionLimits
+from sharding.topics.configs import is_compacted
+from store.inspection.fix_commands import topics_command
+
+from ..clients.node_client import Row
+from .time_options import format_timestamp
+
+HISTORY_SETTINGS: Final = {"age_ms": "history.retention.ms", "size_bytes": "history.retention.bytes"}
+RECORD_SETTINGS: Final = {"age_ms": "retention.ms", "size_bytes": "retention.bytes"}
+
+
+def format_retention(retention: Row) -> dict[str, str]:
+    """Describe the limits that are in force. A node of an older release reports none."""
+    limits = {
+        name: RetentionLimits(cast("int", limit["age_ms"]), cast("int", limit["size_bytes"]))
+        for name in ("records", "history", "next_history")
+        if (limit := cast("Row | None", retention.get(name)))
+    }
+    if not limits:
+        return {}
+    history = str(limits["history"])
+    if "next_history" in limits:
+        history += f"; from {format_timestamp(cast('int', retention['next_history_ms']))}, {limits['next_history']}"
+    return {"record retention": str(limits["records"]), "history retention": history}
+
+
+def show_retention(description: Row) -> None:
+    """Print a topic's limits on standard error."""
+    for name, text in format_retention(cast("Row", description.get("retention", {}))).items():
+        click.echo(f"{name}: {text}", err=True)
+
+
+def show_keep_command(topic: str, description: Row) -> None:
+    """Print on standard error how to lift the limits on a stream's events, if it has any."""
+    retention = cast("Mapping[str, Mapping[str, int] | None]", description.get("retention", {}))
+    if is_compacted(cast("Mapping[str, str]", description["configs"] or {})):
+        # A compacted topic has no history, so its events expire with its records.
+        settings, limits = RECORD_SETTINGS, retention.get("records")
+    else:
+        settings, limits = HISTORY_SETTINGS, retention.get("next_history") or retention.get("history")
+    options: list[str] = []
+    for field, setting in settings.items():
+        if limits is not None and limits[field] >= 0:
+            options += ["--config", f"{setting}=-1"]
+    if options:
+        command = topics_command("alter", topic, options)
+        click.echo(f"Older events will be deleted. To keep them without a limit, run: {command}", err=True)
