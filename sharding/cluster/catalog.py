@@ -52,7 +52,7 @@ from ..topics.history_limits import FOLLOWS_RECORDS, HistoryHold, compute_hold
 from ..topics.materialized_rules import find_limit_error
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
-from .remote_catalog import REMOTE_MIN_FORMAT, RemoteCatalog
+from .remote_catalog import EMPTIED_TOPICS_MIN_FORMAT, REMOTE_MIN_FORMAT, RemoteCatalog
 from .sync_catalog import SyncCatalog
 from .view_names import split_view_name
 
@@ -304,7 +304,7 @@ class Catalog:
         self.removed_nodes: list[tuple[int, bytes]] = []
         self.balancing = BalancingState()
         self.sync = SyncCatalog()
-        self.remote = RemoteCatalog()
+        self.remote = RemoteCatalog(forgets_emptied_topics=True)
         # By topic id. Those of deleted topics stay, for their backups.
         self.ledgers: dict[bytes, ErasureLedger] = {}
         self.forgotten_erasure_ms = 0
@@ -585,6 +585,7 @@ class Catalog:
                 configs = {name: text for name, text in topic.configs.items() if name != REMOTE_STORAGE}
                 self._put(msgspec.structs.replace(topic, configs=configs))
         self.format = number
+        self.remote.forgets_emptied_topics = number < EMPTIED_TOPICS_MIN_FORMAT
         if self.allows_spread_streams:
             self.stream_counts.clear()
         for topic in self.topics.values():
@@ -756,7 +757,9 @@ class Catalog:
             return None
         self._record_change(topic_id)
         self._expect_holders(topic_id, configs)
-        if not is_tiered(configs) and self.remote.get_topic(topic_id).splits:
+        uploaded = self.remote.get_topic(topic_id)
+        has_evicted_end = self.format >= EMPTIED_TOPICS_MIN_FORMAT and uploaded.evicted_end > 0
+        if not is_tiered(configs) and (uploaded.splits or has_evicted_end):
             self._give_up_remote_splits(topic_id)
         if not has_iceberg_table(configs):
             self.remote.remove_table(topic_id)
@@ -998,6 +1001,7 @@ class Catalog:
         self.balancing = saved.balancing
         self.sync = saved.sync
         self.remote = saved.remote
+        self.remote.forgets_emptied_topics = saved.format < EMPTIED_TOPICS_MIN_FORMAT
         self.ledgers = saved.ledgers
         self.forgotten_erasure_ms = saved.forgotten_erasure_ms
         self.caught_up_ms = saved.caught_up_ms

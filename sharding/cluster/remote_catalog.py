@@ -18,6 +18,8 @@ from ..api.iceberg import CopySource
 REMOTE_MIN_FORMAT: Final = 7
 JOURNAL_MIN_FORMAT: Final = 8
 """From this data format on, the bucket has a journal, and an adoption can keep unknown objects."""
+EMPTIED_TOPICS_MIN_FORMAT: Final = 10
+"""From this data format on, a topic keeps its `evicted_end` while it has no listed object."""
 TAG_LENGTH: Final = 12
 DELETION_DELAY_MS: Final = 86_400_000
 """How long a retired object stays, so that running queries and outside readers can finish."""
@@ -207,6 +209,10 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     `needs_marker` means that objects were listed or retired after the current marker. `damaged` has the cause for each
     listed object that is lost or damaged, by key. `term_starts` has the last terms of each shard's committed log as of
     its last upload or seal, by which a recovery finds the entries of a deposed leader that contradict a pack or a run.
+
+    `topics` has only the topics with listed objects. A merge or an erasure can retire all of a topic's objects at once,
+    so `emptied_topics` keeps the `evicted_end` of the others. Replicas must agree on it, so the catalog sets
+    `forgets_emptied_topics` for as long as its data format admits releases that lack it.
     """
 
     url: str = ""
@@ -222,6 +228,8 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     damaged: dict[str, str] = {}
     term_starts: dict[int, TermStarts] = {}
     adoption: Adoption = Adoption()
+    emptied_topics: dict[bytes, RemoteTopic] = {}
+    forgets_emptied_topics: bool = False
 
     @property
     def topics_prefix(self) -> str:
@@ -275,7 +283,7 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
             self.term_starts[shard_id] = starts
 
     def get_topic(self, topic_id: bytes) -> RemoteTopic:
-        return self.topics.get(topic_id, NO_OBJECTS)
+        return self.topics.get(topic_id) or self.emptied_topics.get(topic_id, NO_OBJECTS)
 
     def find_split(self, topic_id: bytes, key: tuple[int, int]) -> RemoteSplit | None:
         """Return the objects of the manifest with this number and version, if it is uploaded."""
@@ -304,10 +312,13 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
                 self.objects[key] = ObjectRecord(
                     topic_id=topic_id, state=ObjectState.LISTED, stored=stored, marker_number=self.marker.number
                 )
+        self.emptied_topics.pop(topic_id, None)
         if kept:
             self.topics[topic_id] = topic
-        else:
-            self.topics.pop(topic_id, None)
+            return
+        self.topics.pop(topic_id, None)
+        if topic.evicted_end and not self.forgets_emptied_topics:
+            self.emptied_topics[topic_id] = RemoteTopic(evicted_end=topic.evicted_end)
 
     def retire(self, keys: Iterable[str]) -> None:
         """Schedule deletions. An object that was never listed has no readers, so it only waits for its PUT."""

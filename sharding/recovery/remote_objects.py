@@ -39,7 +39,7 @@ def _reconcile_topic(remote: RemoteCatalog, topic: SurvivingTopic) -> None:
         # The splits that are sealed again are new to the table.
         remote.tables[topic_id] = replace(table, end_number=min(table.end_number, topic.record.split_number))
     before = {one.key for one in remote.get_topic(topic_id).iter_objects()}
-    if not before:
+    if not before and topic_id not in remote.emptied_topics:
         return
     kept = {split.manifest.number: split for split in topic.history.kept}
     remote.drop_splits(topic_id, remote.get_topic(topic_id).splits.keys() - kept.keys())
