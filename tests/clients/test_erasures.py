@@ -30,6 +30,7 @@ def keys_by_librdkafka(node: NodeProcess, topic: str) -> list[bytes]:
         if message.error():
             assert message.error().code() == KafkaError._PARTITION_EOF, message.error()
             assert message.offset() == COUNT
+            assert consumer.position([TopicPartition(topic, 0)])[0].offset == COUNT
             break
         found.append(message.key())
     else:
@@ -69,7 +70,7 @@ def test_every_client_reads_to_the_end_while_and_after_a_key_is_erased(node: Nod
     wait_until(lambda: node.get_json(path)["erasures"][-1]["is_over"], deadline_s=60, what="the erasure is over")
     assert keys_by_librdkafka(node, topic) == remaining
     assert asyncio.run(keys_by_aiokafka(node, topic)) == remaining
-    # The Java consumer reaches --max-messages only if it gets past the empty batches.
+    # The Java consumer reaches --max-messages only if it gets past the gaps.
     output = run_tool(
         "org.apache.kafka.tools.consumer.ConsoleConsumer",
         *("--bootstrap-server", node.kafka, "--topic", topic, "--from-beginning"),

@@ -178,6 +178,7 @@ async def test_read_committed_consumer_reads_up_to_an_open_transaction(tmp_path:
             await packer.rewriter.rewrite_due()
         found = await partition.read(3, 1 << 20)
         assert [(header.last_offset, header.record_count) for _, header in split_batches(found.records[0])] == [(29, 0)]
+        assert found.may_have_empty_batches
         # A fetch without a byte budget must not be told that the range is empty.
         found = await partition.read(3, 0, is_committed_only=False)
         assert [header.base_offset for _, header in split_batches(found.records[0])] == [30]
