@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import logging
 from collections.abc import Callable, Iterable, Sequence
@@ -14,7 +15,13 @@ from sharding.access.interfaces import CLUSTER_NAME, Operation, Requester, Resou
 from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
-from sharding.errors import ChangedMeanwhileError, InvalidConfigError, TopicExistsError, UnknownTopicError
+from sharding.errors import (
+    ChangedMeanwhileError,
+    IndexingError,
+    InvalidConfigError,
+    TopicExistsError,
+    UnknownTopicError,
+)
 from sharding.topics.configs import apply_config_changes, schema_configs
 from sharding.topics.materialized_rules import check_view_settings, find_limit_error
 from store.errors import InvalidQueryError
@@ -34,6 +41,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+INDEXING_WAIT_S: Final = 300.0
+INDEXING_PAUSE_S: Final = 0.5
 RETRIES_MAX: Final = 20
 DELAY: Final = "delay.ms"
 DELAY_DIGITS_MAX: Final = 12
@@ -52,10 +61,23 @@ class MaterializedViews:
     ) -> list[TopicWarning]:
         """Execute a statement, without waiting for a backfill, and return its notices.
 
-        `requester` is None only in an embedded database.
+        `requester` is None only in an embedded database. A definition is checked against the data of its topics, so
+        it waits while one is being indexed, as after an earlier statement that has made it a stream.
 
-        Raises: InvalidQueryError, ForbiddenError, SqlMissingError, and the errors of creating or deleting a topic.
+        Raises: InvalidQueryError, ForbiddenError, SqlMissingError, IndexingError, and the errors of creating or
+        deleting a topic.
         """
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + INDEXING_WAIT_S
+        while loop.time() < deadline_s:
+            with suppress(IndexingError):
+                return await self._execute_with_retries(statement, requester, dialect)
+            await asyncio.sleep(INDEXING_PAUSE_S)
+        return await self._execute_with_retries(statement, requester, dialect)
+
+    async def _execute_with_retries(
+        self, statement: ViewStatement, requester: Requester | None, dialect: PostgresDialect | None
+    ) -> list[TopicWarning]:
         for _ in range(RETRIES_MAX):
             with suppress(ChangedMeanwhileError):  # Another statement may have declared fields of the same topic.
                 return await self._execute(statement, requester, dialect)

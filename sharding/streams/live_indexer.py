@@ -260,6 +260,11 @@ class LiveIndexer:
         """Return the message for a topic whose indexing is paused, or None."""
         if topic_id not in self._paused or (topic := self._topics.find(topic_id)) is None:
             return None
+        if not self._topics.makes_runs(topic):
+            return (
+                f"The node has no memory to index more events of stream {topic.name!r}, so its queries and views wait."
+                " Its events cannot be sealed, because it was compacted. Raise memory_bytes_max."
+            )
         remedy = "Let its mirror catch up" if self._topics.has_backlog(topic) else "Lower the stream's lateness.ms"
         return (
             f"The node has no memory to index more events of stream {topic.name!r}, so its queries and views wait."

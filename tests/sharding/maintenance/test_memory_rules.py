@@ -14,8 +14,10 @@ from sharding.maintenance.memory_rules import (
     SEALED_AT_ONCE_MAX,
     SPLIT_SHARE,
     THRESHOLDS,
+    BacklogMemory,
     MemoryState,
     TopicMemory,
+    choose_oversized,
     compute_byte_delay_ms,
     compute_cache_budget,
     compute_cache_share,
@@ -219,3 +221,25 @@ def test_a_large_node_gives_a_larger_share_to_its_caches() -> None:
 def test_a_paused_stream_with_a_large_lag_does_not_hide_a_growing_offset_index():
     topics = [TopicMemory(b"paused", held_bytes=5_000), TopicMemory(b"plain", offset_bytes=100)]
     assert plan(topics, 900).rejected == [b"plain"]
+
+
+@pytest.mark.parametrize(
+    ("used_bytes", "unindexed_bytes", "sealable_bytes", "is_oversized"),
+    [
+        (300, 250, 250, False),
+        (300, 251, 251, True),
+        (300, 500, 0, False),
+        (300, 501, 0, True),
+        (900, 50, 50, False),
+    ],
+)
+def test_a_backlog_may_take_more_memory_if_no_seal_can_replace_its_index(
+    used_bytes, unindexed_bytes, sealable_bytes, is_oversized
+):
+    backlog = BacklogMemory(b"t", 10, unindexed_bytes, sealable_bytes)
+    assert choose_oversized([backlog], used_bytes, LIMIT_BYTES) == ([backlog] if is_oversized else [])
+
+
+def test_backlogs_that_fit_only_one_by_one_are_indexed_from_the_smallest():
+    large, small = BacklogMemory(b"large", 10, 200, 200), BacklogMemory(b"small", 10, 100, 100)
+    assert choose_oversized([large, small], 300, LIMIT_BYTES) == [large]
