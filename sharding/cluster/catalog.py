@@ -304,7 +304,8 @@ class Catalog:
         self.removed_nodes: list[tuple[int, bytes]] = []
         self.balancing = BalancingState()
         self.sync = SyncCatalog()
-        self.remote = RemoteCatalog(forgets_emptied_topics=True)
+        self.remote = RemoteCatalog()
+        self.remote.forgets_emptied_topics = True
         # By topic id. Those of deleted topics stay, for their backups.
         self.ledgers: dict[bytes, ErasureLedger] = {}
         self.forgotten_erasure_ms = 0

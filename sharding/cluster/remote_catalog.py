@@ -202,7 +202,7 @@ class Adoption(msgspec.Struct, array_like=True, frozen=True):
         return self.keeps_unknown and self.tag not in key
 
 
-class RemoteCatalog(msgspec.Struct, array_like=True):
+class RemoteCatalog(msgspec.Struct, array_like=True, dict=True):
     """`url` and `prefix` locate the objects, and are empty until the first topic uses the bucket.
 
     `conflict` is the name of another cluster's marker. While it is set, nothing is uploaded, evicted or deleted.
@@ -229,7 +229,7 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     term_starts: dict[int, TermStarts] = {}
     adoption: Adoption = Adoption()
     emptied_topics: dict[bytes, RemoteTopic] = {}
-    forgets_emptied_topics: bool = False
+    forgets_emptied_topics = False  # Not a field, because it follows from the catalog's format.
 
     @property
     def topics_prefix(self) -> str:

@@ -50,11 +50,12 @@ def test_the_evicted_end_outlasts_a_rewrite_and_a_snapshot():
     assert (catalog.remote.topics[TOPIC_ID].evicted_end, catalog.remote.emptied_topics) == (1, {})
 
 
+@pytest.mark.parametrize("is_restored", [False, True])
 @pytest.mark.parametrize(("is_upgraded", "evicted_end"), [(False, 0), (True, 1)])
-def test_replicas_forget_it_like_release_0_3_until_the_upgrade(is_upgraded, evicted_end):
+def test_replicas_forget_it_like_release_0_3_until_the_upgrade(is_restored, is_upgraded, evicted_end):
     catalog = create_evicted(9)
-    catalog.remote.forgets_emptied_topics = False  # A snapshot of that release lacks the field.
-    catalog = restore(catalog)
+    if is_restored:
+        catalog = restore(catalog)
     if is_upgraded:
         assert catalog.upgrade_format(10)
     rewrite(catalog)
