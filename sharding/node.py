@@ -58,6 +58,7 @@ from .iceberg.service import IcebergService
 from .maintenance.idle_expiry import ExpirySettings, IdleExpiry
 from .maintenance.service import Maintenance, MaintenanceSettings
 from .mirrors.loader import MirrorLoader
+from .mirrors.offset_service import MirroredOffsetService, find_mirror_id
 from .mirrors.service import MirrorService
 from .parts.service import PartService
 from .remote.pack_reader import RemotePackReader
@@ -153,6 +154,7 @@ class Node:
             clock=clock,
             wall_ms=now_ms,
             new_id=lambda: str(UUID(int=random.getrandbits(128), version=4)),
+            find_mirror_id=lambda name: find_mirror_id(self.catalog, core.formats, name),
             logger=logger.getChild("groups"),
         )
         pack_cache = PackCache()
@@ -228,6 +230,7 @@ class Node:
         self.backups = BackupService(self, core.changes, core.formats)
         self._mirror_loader = MirrorLoader(self.shard_access, time)
         self.mirrors = MirrorService(self.shard_access, self.topic_admin, core.changes)
+        self.mirrored_offsets = MirroredOffsetService(self.shard_access, self.groups)
         self.sources = SourceService(self, core.changes, core.formats, time, cluster.logger)
         self.sync = SyncService(
             self,

@@ -67,6 +67,7 @@ from .routes.groups import GroupEndpoints
 from .routes.kafka_tunnel import ServeKafka, kafka_tunnel_handler
 from .routes.lateness import lateness_handler
 from .routes.leases import lease_handler
+from .routes.mirrored_offsets import MirroredOffsetEndpoints
 from .routes.mirrors import MirrorEndpoints
 from .routes.partitions import PartitionEndpoints
 from .routes.previews import preview_handler
@@ -212,6 +213,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         TickEndpoints(node, admission),
         BackupEndpoints(node, admission),
         MirrorEndpoints(node, admission),
+        MirroredOffsetEndpoints(node, admission),
         kafka_tunnel_handler(node, serve_kafka, admission),
         ErasureEndpoints(
             node.topics,

@@ -162,10 +162,13 @@ class GroupsApi(Protocol):
         member_id: str,
         instance_id: str | None,
         offsets: Mapping[tuple[str, int], CommittedOffset],
+        *,
+        is_writer_known: bool = True,
     ) -> None:
         """Commit a group's offsets, and return once they are durable.
 
         Generation -1 without a member id denotes a standalone consumer, which may commit only to an Empty group.
+        Without `is_writer_known`, offsets in mirrored topics get an unknown origin instead of a local one.
         """
         ...
 

@@ -21,6 +21,7 @@ from .groups import (
 )
 from .iceberg import IcebergApi
 from .materialized import MaterializedApi
+from .mirrored_offsets import MirroredOffsetsApi
 from .mirrors import MirrorsApi
 from .partitions import (
     ForwardingApi,
@@ -81,6 +82,8 @@ class NodeApi(Protocol):
     def materialized(self) -> MaterializedApi: ...
     @property
     def mirrors(self) -> MirrorsApi: ...
+    @property
+    def mirrored_offsets(self) -> MirroredOffsetsApi: ...
     @property
     def sources(self) -> SourcesApi: ...
     @property

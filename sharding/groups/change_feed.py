@@ -26,6 +26,7 @@ from .commands import (
 )
 from .coordinator_state import GroupSlots
 from .offsets import TopicOffsets
+from .origin_commands import ChangeMirroredOffsets
 from .snapshots import SavedGroup
 
 FOLLOWER_RETENTION_MS: Final = 60_000
@@ -64,6 +65,7 @@ class GroupChangeFeed:
             shard.observe_commands(SaveGroup, self._on_save),
             shard.observe_commands(ChangeConsumerGroup, self._on_change),
             shard.observe_commands(CommitOffsets, self._on_commit),
+            shard.observe_commands(ChangeMirroredOffsets, self._on_mirror_change),
             shard.observe_commands(EndTxnOffsets, self._on_decide),
             shard.observe_commands(DeleteGroup, self._on_delete_group),
             shard.observe_commands(SweepGroups, self._on_sweep),
@@ -141,6 +143,10 @@ class GroupChangeFeed:
 
     def _on_commit(self, command: CommitOffsets, _result: object, _at: CommandPosition) -> None:
         self._mark_offsets_changed(command.group_id, command.topics)
+
+    def _on_mirror_change(self, command: ChangeMirroredOffsets, result: object, _at: CommandPosition) -> None:
+        if result is not None:
+            self._mark_offsets_changed(command.group_id, command.topics)
 
     def _on_decide(self, command: EndTxnOffsets, result: object, _at: CommandPosition) -> None:
         self._mark_offsets_changed(command.group_id, cast("Sequence[TopicOffsets]", result))

@@ -3,10 +3,12 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, ClassVar
 
+from ..api.mirrored_offsets import OffsetWriter
 from ..shards.commands.command import CommandPosition, StructCommand
 from .consumer_group import ConsumerGroupChange
 from .coordinator_state import GroupSlots, PendingTxnOffsets
-from .offsets import TopicOffsets
+from .offsets import TopicOffsets, iter_partitions
+from .origin_commands import ORIGIN_COMMANDS
 from .snapshots import SavedGroup
 
 if TYPE_CHECKING:
@@ -33,7 +35,9 @@ class CommitOffsets(StructCommand, frozen=True):
     topics: tuple[TopicOffsets, ...]
 
     def execute(self, state: "ShardState", at: CommandPosition) -> None:
-        state.section(GroupSlots).get_slot(self.group_id).commit(self.group_id, self.topics)
+        slot = state.section(GroupSlots).get_slot(self.group_id)
+        slot.commit(self.group_id, self.topics)
+        slot.origins.set_writer(self.group_id, iter_partitions(self.topics), OffsetWriter.LOCAL)
 
 
 class DeleteGroup(StructCommand, frozen=True):
@@ -46,6 +50,7 @@ class DeleteGroup(StructCommand, frozen=True):
     def execute(self, state: "ShardState", at: CommandPosition) -> tuple[tuple[str, int], ...]:
         slot = state.section(GroupSlots).get_slot(self.group_id)
         partitions = slot.offsets(self.group_id).partitions()
+        slot.origins.set_writer(self.group_id, slot.origins.list_partitions(self.group_id), OffsetWriter.GROUP_DELETION)
         slot.delete(self.group_id)
         return partitions
 
@@ -59,7 +64,9 @@ class DeleteOffsets(StructCommand, frozen=True):
     partitions: tuple[tuple[str, int], ...]
 
     def execute(self, state: "ShardState", at: CommandPosition) -> None:
-        state.section(GroupSlots).get_slot(self.group_id).delete_offsets(self.group_id, self.partitions)
+        slot = state.section(GroupSlots).get_slot(self.group_id)
+        slot.origins.set_writer(self.group_id, self.partitions, OffsetWriter.LOCAL)
+        slot.delete_offsets(self.group_id, self.partitions)
 
 
 class AddTxnOffsets(StructCommand, frozen=True):
@@ -95,7 +102,9 @@ class EndTxnOffsets(StructCommand, frozen=True):
 
     def execute(self, state: "ShardState", at: CommandPosition) -> Sequence[TopicOffsets]:
         slot = state.section(GroupSlots).get_slot(self.group_id)
-        return slot.end_transaction(self.group_id, self.producer_id, self.number, is_commit=self.is_commit)
+        committed = slot.end_transaction(self.group_id, self.producer_id, self.number, is_commit=self.is_commit)
+        slot.origins.set_writer(self.group_id, iter_partitions(committed), OffsetWriter.LOCAL)
+        return committed
 
 
 class ChangeConsumerGroup(StructCommand, frozen=True):
@@ -124,10 +133,17 @@ class SweepGroups(StructCommand, frozen=True):
     def execute(self, state: "ShardState", at: CommandPosition) -> dict[str, tuple[tuple[str, int], ...]]:
         slots = state.section(GroupSlots)
         expired = [one for one in self.group_ids if slots.get_slot(one).sweep(one, self.now_ms, self.before_ms)]
-        return {group_id: DeleteGroup(group_id).execute(state, at) for group_id in expired}
+        deleted: dict[str, tuple[tuple[str, int], ...]] = {}
+        for group_id in expired:
+            slot = slots.get_slot(group_id)
+            deleted[group_id] = slot.offsets(group_id).partitions()
+            # An expiry is no deletion, so a mirror may copy these offsets again.
+            slot.origins.remove(group_id, deleted[group_id])
+            slot.delete(group_id)
+        return deleted
 
 
 GROUP_COMMANDS = (
     SaveGroup, CommitOffsets, DeleteGroup, DeleteOffsets, AddTxnOffsets, EndTxnOffsets, ChangeConsumerGroup,
-    SweepGroups,
+    SweepGroups, *ORIGIN_COMMANDS,
 )  # fmt: skip

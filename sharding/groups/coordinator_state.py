@@ -11,7 +11,9 @@ from typing import ClassVar
 import crc32c
 import msgspec
 
+from ..api.mirrored_offsets import UNKNOWN_ORIGIN, MirroredOffset
 from .consumer_group import ConsumerGroupChange, ConsumerGroupState
+from .offset_origins import GroupOrigins, OffsetOrigins
 from .offsets import Offsets, TopicOffsets
 from .snapshots import SavedGroup
 
@@ -39,13 +41,14 @@ class PendingTxnOffsets(msgspec.Struct, array_like=True, frozen=True):
 
 
 class _GroupSlotSnapshot(msgspec.Struct, array_like=True, frozen=True):
-    """`idle_since_ms` has only the marked groups, and needs data format 9."""
+    """`idle_since_ms` has only the marked groups, and needs data format 9. `origins` needs format 10."""
 
     groups: tuple[SavedGroup, ...]
     offsets: tuple[_GroupOffsets, ...]
     pending: tuple[PendingTxnOffsets, ...] = ()
     consumers: tuple[ConsumerGroupChange, ...] = ()
     idle_since_ms: dict[str, int] = {}
+    origins: tuple[GroupOrigins, ...] = ()
 
 
 # Sets are unordered, so deterministic ordering is needed for equal snapshots.
@@ -64,6 +67,7 @@ class GroupSlot:
         self._consumers: dict[str, ConsumerGroupState] = {}
         # For every group: the time of the first sweep after its last use, or 0 before that sweep.
         self._idle_since_ms: dict[str, int] = {}
+        self.origins = OffsetOrigins()
 
     def __contains__(self, group_id: str) -> bool:
         return group_id in self._idle_since_ms
@@ -99,6 +103,7 @@ class GroupSlot:
     def _forget_if_gone(self, group_id: str) -> None:
         if not any(group_id in one for one in (self._groups, self._consumers, self._offsets, self._pending)):
             self._idle_since_ms.pop(group_id, None)
+            self.origins.limit_deleted_groups(self)
 
     def find_classic_group(self, group_id: str) -> SavedGroup | None:
         return self._groups.get(group_id)
@@ -106,6 +111,15 @@ class GroupSlot:
     def offsets(self, group_id: str) -> Offsets:
         """Return a group's committed offsets, which may be empty. The caller must not modify them."""
         return self._offsets.get(group_id) or Offsets()
+
+    def read_mirrored_offset(self, group_id: str, key: tuple[str, int], topic_id: bytes) -> MirroredOffset:
+        """Return a group's offset and its origin in a partition of the mirror that has this id."""
+        origin = self.origins.find(group_id, key, topic_id) or UNKNOWN_ORIGIN
+        committed = self.offsets(group_id).find([key], {key[0]: topic_id}).get(key)
+        # Clients can commit a negative offset, which means none.
+        if committed is None or committed.offset < 0:
+            return MirroredOffset(*key, origin=origin)
+        return MirroredOffset(*key, committed.offset, committed.metadata, origin)
 
     def pending_offsets(self, group_id: str) -> Mapping[int, PendingTxnOffsets]:
         """Return the offsets that open transactions will commit for a group, by producer id."""
@@ -190,7 +204,8 @@ class GroupSlot:
         pending = tuple(one for by_producer in self._pending.values() for one in by_producer.values())
         consumers = tuple(group.to_change() for group in self._consumers.values())
         marks = {group_id: idle_ms for group_id, idle_ms in self._idle_since_ms.items() if idle_ms}
-        return _encoder.encode(_GroupSlotSnapshot(tuple(self._groups.values()), offsets, pending, consumers, marks))
+        groups = tuple(self._groups.values())
+        return _encoder.encode(_GroupSlotSnapshot(groups, offsets, pending, consumers, marks, self.origins.rows()))
 
     def restore(self, state: bytes) -> None:
         """Replace the slot's contents with a snapshot."""
@@ -204,6 +219,7 @@ class GroupSlot:
         for each in saved.pending:
             self._pending.setdefault(each.group_id, {})[each.producer_id] = each
         self._idle_since_ms = dict.fromkeys(self, 0) | saved.idle_since_ms
+        self.origins = OffsetOrigins(saved.origins)
 
 
 class GroupSlots:
@@ -228,7 +244,7 @@ class GroupSlots:
 
     def snapshot(self) -> bytes:
         """Serialize the non-empty slots in order of number, so that equal states give equal bytes."""
-        slots = {number: slot.snapshot() for number, slot in sorted(self._slots.items()) if len(slot)}
+        slots = {number: slot.snapshot() for number, slot in sorted(self._slots.items()) if slot or slot.origins}
         return msgspec.msgpack.encode(slots)
 
     def restore(self, state: bytes) -> None:

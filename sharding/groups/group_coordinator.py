@@ -6,7 +6,7 @@ Everything else is in the slot's replicated state. All code runs on the shard's 
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,6 +16,7 @@ from raft.clock import Clock
 from raft.errors import NotLeaderError as RaftNotLeaderError
 
 from ..api.groups import CommittedOffset, GroupDescription, JoinResult, JoinSpec, SyncResult
+from ..api.mirrored_offsets import MirroredGroup, OffsetChange
 from ..api.transactions import OffsetCommitSpec, ProducerIdentity
 from ..errors import (
     CoordinatorNotAvailableError,
@@ -44,6 +45,7 @@ from .coordinator_state import GroupSlot, GroupSlots, PendingTxnOffsets
 from .deadlines import Deadlines
 from .members import Ticket
 from .offsets import make_offset_rows
+from .origin_commands import ChangeMirroredOffsets, ForgetOrigins, TrackOffsets
 from .protocol_migration import NO_LEADER, convert_join, convert_members
 from .subscribed_topics import SubscribedTopics
 from .subscriptions import CONSUMER_PROTOCOL, is_subscribed
@@ -72,6 +74,7 @@ class CoordinatorDependencies:
     """The dependencies that all slot coordinators of a node share.
 
     `new_id` returns a unique id on each call. `on_crowded` gets the size of a crowded slot that a new group enters.
+    `find_mirror_id` returns a topic's id if its offsets have origins: it is or was a mirror, and the format allows it.
     """
 
     limits: GroupLimits
@@ -79,6 +82,7 @@ class CoordinatorDependencies:
     wall_ms: Callable[[], int]
     new_id: Callable[[], str]
     on_crowded: Callable[[int], None]
+    find_mirror_id: Callable[[str], bytes | None]
     deadlines: Deadlines[LiveGroup]
     sessions: Deadlines[Session]
     topics: SubscribedTopics
@@ -225,6 +229,8 @@ class SlotCoordinator:
         member_id: str,
         instance_id: str | None,
         offsets: Mapping[tuple[str, int], CommittedOffset],
+        *,
+        is_writer_known: bool,
     ) -> None:
         """Validate an OffsetCommit request and wait until the offsets are replicated.
 
@@ -242,12 +248,21 @@ class SlotCoordinator:
             rows = make_offset_rows(offsets, self.saved.offsets(group_id), self._deps.wall_ms(), ids)
             if not rows:
                 return
-            written = self.submit(CommitOffsets(group_id, rows))
-            live.commits.add(written)
-            written.add_done_callback(partial(self._on_committed, live))
+            if is_writer_known:
+                self._track_origins(group_id, offsets)
+            written = self._submit_commit(live, CommitOffsets(group_id, rows))
+            if not is_writer_known and self._find_mirror_ids(offsets):
+                written = self._submit_commit(live, ForgetOrigins(group_id, tuple(offsets)))
         finally:
             self._evict_if_idle(live)
         await self._wait_for_write(written)
+
+    def _submit_commit(self, live: LiveGroup, command: Command) -> "asyncio.Future[object]":
+        """Submit a change of offsets, for which later reads of the group wait."""
+        written = self.submit(command)
+        live.commits.add(written)
+        written.add_done_callback(partial(self._on_committed, live))
+        return written
 
     def _check_commit(
         self,
@@ -288,6 +303,7 @@ class SlotCoordinator:
                 with suppress(RebalanceInProgressError):
                     self._check_commit(live, generation, member_id, instance_id, offsets)
             rows = make_offset_rows(offsets, self.saved.offsets(group_id), self._deps.wall_ms(), ids)
+            self._track_origins(group_id, offsets)
             written = self.submit(AddTxnOffsets(PendingTxnOffsets(group_id, *transaction, rows), is_first))
         finally:
             self._evict_if_idle(live)
@@ -313,16 +329,22 @@ class SlotCoordinator:
 
         The read is linearizable: it includes every earlier commit, even if this node was deposed without knowing it.
         """
+        await self._wait_for_commits(group_id)
+        partitions = self.saved.offsets(group_id).partitions() if requested is None else requested
+        ids = await self._resolve_topic_ids(group_id, partitions)
+        return self.saved.offsets(group_id).find(requested, ids)
+
+    async def _wait_for_commits(self, group_id: str) -> None:
         live = self._live.get(group_id)
         if live is not None and live.commits:
             await asyncio.wait(tuple(live.commits))
+        await self._confirm_leadership()
+
+    async def _confirm_leadership(self) -> None:
         try:
             await self._shard.group.read_barrier()
         except RaftNotLeaderError as error:
             raise NotCoordinatorError from error
-        partitions = self.saved.offsets(group_id).partitions() if requested is None else requested
-        ids = await self._resolve_topic_ids(group_id, partitions)
-        return self.saved.offsets(group_id).find(requested, ids)
 
     async def _resolve_commit_topic_ids(
         self, group_id: str, partitions: Iterable[tuple[str, int]]
@@ -383,11 +405,13 @@ class SlotCoordinator:
                     )
         allowed = tuple(key for key, outcome in zip(partitions, outcomes, strict=True) if outcome is None)
         if allowed:
+            existing = self.saved.offsets(group_id)
+            self._track_origins(group_id, [key for key in allowed if key in existing])
             await self._wait_for_write(self.submit(DeleteOffsets(group_id, allowed)))
         return outcomes
 
     async def forget_topic(self, topic: str) -> None:
-        """Delete all groups' committed and pending offsets for a deleted topic."""
+        """Delete all groups' committed and pending offsets for a deleted topic, and their origins."""
         keys_by_group = {
             group_id: {
                 *self.saved.offsets(group_id).list_topic_partitions(topic),
@@ -400,10 +424,81 @@ class SlotCoordinator:
             for group_id, keys in keys_by_group.items()
             if keys
         ]
+        for group_id in list(self.saved.origins):
+            tracked = tuple(key for key in self.saved.origins.list_partitions(group_id) if key[0] == topic)
+            if tracked:
+                written.append(self.submit(ForgetOrigins(group_id, tracked)))
         if written:
             await asyncio.wait(written)
         for each in written:
             await self._wait_for_write(each)
+
+    # Offsets in mirrored topics
+
+    async def list_mirrored_groups(self) -> Sequence[str]:
+        await self._confirm_leadership()
+        return tuple(self.saved.origins)
+
+    async def read_mirrored_offsets(self, group_id: str) -> MirroredGroup:
+        await self._wait_for_commits(group_id)
+        saved = self.saved
+        keys = sorted({*saved.offsets(group_id).partitions(), *saved.origins.list_partitions(group_id)})
+        ids = self._find_mirror_ids(keys)
+        offsets = [saved.read_mirrored_offset(group_id, key, ids[key[0]]) for key in keys if key[0] in ids]
+        return MirroredGroup(offsets, self._has_members(group_id))
+
+    async def change_mirrored_offsets(self, group_id: str, changes: Sequence[OffsetChange]) -> bool:
+        """Apply all changes, or return False if one expects another state or commits for a group that has members.
+
+        Raises: the errors of `make_offset_rows` and `submit`, and GroupMaxSizeReachedError.
+        """
+        await self.consumers.wait_for_migration(group_id)
+        by_partition = {(change.expected.topic, change.expected.partition): change for change in changes}
+        offsets = {
+            key: CommittedOffset(offset=change.offset, metadata=change.metadata)
+            for key, change in by_partition.items()
+            if change.offset is not None
+        }
+        ids = self._find_mirror_ids(by_partition)
+        has_unknown_topic = any(topic not in ids for topic, _ in by_partition)
+        if has_unknown_topic or (offsets and self._has_members(group_id)):
+            return False
+        rows = make_offset_rows(offsets, self.saved.offsets(group_id), self._deps.wall_ms(), ids)
+        command = ChangeMirroredOffsets(group_id, tuple(by_partition.values()), rows, ids)
+        if not rows:
+            return await self._wait_for_write(self.submit(command)) is not None
+        live = self._get_or_make_live(group_id)
+        try:
+            if live.group.state is GroupState.DEAD:
+                return False
+            written = self._submit_commit(live, command)
+        finally:
+            self._evict_if_idle(live)
+        return await self._wait_for_write(written) is not None
+
+    def _track_origins(self, group_id: str, partitions: Collection[tuple[str, int]]) -> None:
+        """Make the next command in the log record its writer, for those partitions that belong to mirrors."""
+        ids = self._find_mirror_ids(partitions)
+        if not ids:
+            return
+        origins = self.saved.origins
+        untracked = [key for key in partitions if key[0] in ids and not origins.find(group_id, key, ids[key[0]])]
+        if untracked:
+            # If this write fails, so does the next one, whose caller gets the error.
+            self.submit(TrackOffsets(group_id, tuple(untracked), ids)).add_done_callback(_get_write_error)
+
+    def _find_mirror_ids(self, partitions: Iterable[tuple[str, int]]) -> dict[str, bytes]:
+        ids: dict[str, bytes] = {}
+        for topic in dict.fromkeys(topic for topic, _ in partitions):
+            topic_id = self._deps.find_mirror_id(topic)
+            if topic_id is not None:
+                ids[topic] = topic_id
+        return ids
+
+    def _has_members(self, group_id: str) -> bool:
+        live = self._live.get(group_id)
+        has_classic_members = live is not None and live.group.member_count > 0
+        return has_classic_members or self.consumers.has(group_id)
 
     # Describing and deleting groups
 
@@ -443,6 +538,7 @@ class SlotCoordinator:
             )
         live.group.begin_delete()
         try:
+            self._track_origins(group_id, self.saved.offsets(group_id).partitions())
             written = self.submit(DeleteGroup(group_id))
         except Exception:
             live.group.cancel_delete()

@@ -5,7 +5,7 @@ one. They are removed with their group or topic, or deleted explicitly. A recrea
 inherit the earlier offsets.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -133,6 +133,12 @@ def make_offset_rows(
         row = OffsetRow(partition, each.offset, each.leader_epoch, each.metadata, commit_ms, ids.get(topic, b""))
         topics.setdefault(topic, []).append(row)
     return tuple((topic, tuple(rows)) for topic, rows in topics.items())
+
+
+def iter_partitions(topics: Iterable[TopicOffsets]) -> Iterator[tuple[str, int]]:
+    for topic, rows in topics:
+        for row in rows:
+            yield topic, row.partition
 
 
 def _matches_topic(row: OffsetRow, topic_id: bytes | None) -> bool:

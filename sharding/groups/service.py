@@ -26,6 +26,7 @@ from ..api.groups import (
     JoinSpec,
     SyncResult,
 )
+from ..api.mirrored_offsets import MirroredGroup, OffsetChange
 from ..api.transactions import OffsetCommitSpec, ProducerIdentity
 from ..errors import (
     ClosingError,
@@ -55,7 +56,7 @@ class _ServedSlot:
 class GroupService:
     """Implements `api.groups.GroupsApi`, and owns the coordinators of this node's slots."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         topics: SubscribedTopics,
         *,
@@ -63,6 +64,7 @@ class GroupService:
         clock: Clock,
         wall_ms: Callable[[], int],
         new_id: Callable[[], str],
+        find_mirror_id: Callable[[str], bytes | None],
         logger: logging.Logger,
     ) -> None:
         """`clock` is monotonic and runs timers, `wall_ms` timestamps commits, and `new_id` makes unique member ids."""
@@ -79,6 +81,7 @@ class GroupService:
             wall_ms=wall_ms,
             new_id=new_id,
             on_crowded=self._warn_crowded,
+            find_mirror_id=find_mirror_id,
             deadlines=self._deadlines,
             sessions=self._sessions,
             topics=self.topics,
@@ -178,8 +181,11 @@ class GroupService:
         member_id: str,
         instance_id: str | None,
         offsets: Mapping[tuple[str, int], CommittedOffset],
+        *,
+        is_writer_known: bool = True,
     ) -> None:
-        await self._get_coordinator(group_id).commit(group_id, generation, member_id, instance_id, offsets)
+        coordinator = self._get_coordinator(group_id)
+        await coordinator.commit(group_id, generation, member_id, instance_id, offsets, is_writer_known=is_writer_known)
 
     async def wait_until_ready(self, request: OffsetCommitSpec) -> None:
         """Wait for any catalog catch-up or group migration, so that `add_txn_offsets` does not have to."""
@@ -232,6 +238,17 @@ class GroupService:
             elif slot.shard.group.leader_id is None:
                 raise CoordinatorLoadingError(f"Coordinator shard {slot.shard.shard_id} has no leader yet. Retry.")
         return found
+
+    # Offsets in mirrored topics
+
+    async def list_mirrored_groups(self, slot_number: int) -> "list[str]":
+        return [*await self._get_slot_coordinator(slot_number).list_mirrored_groups()]
+
+    async def read_mirrored_offsets(self, group_id: str) -> MirroredGroup:
+        return await self._get_coordinator(group_id).read_mirrored_offsets(group_id)
+
+    async def change_mirrored_offsets(self, group_id: str, changes: Sequence[OffsetChange]) -> bool:
+        return await self._get_coordinator(group_id).change_mirrored_offsets(group_id, changes)
 
     # Slots
 

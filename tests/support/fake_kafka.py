@@ -349,7 +349,9 @@ class FakeKafka:
         return list_groups.ListGroupsResponse(groups=groups)
 
     def _offset_fetch(self, _broker: int, request: offset_fetch.OffsetFetchRequest) -> object:
-        groups = [offset_fetch.OffsetFetchResponseGroup(one.group_id) for one in request.groups]
+        # Before version 8, a request names one group, and the response has its fields at the top.
+        names = [one.group_id for one in request.groups] or [request.group_id]
+        groups = [offset_fetch.OffsetFetchResponseGroup(name) for name in names]
         for group in groups:
             if group.group_id in self.denied:
                 group.error_code = ErrorCode.GROUP_AUTHORIZATION_FAILED
@@ -358,6 +360,8 @@ class FakeKafka:
                 offset_fetch.OffsetFetchResponseTopics(
                     name, partitions=[offset_fetch.OffsetFetchResponsePartitions(index, offset, 7, text)]
                 )
-                for (name, index), (offset, text) in self.groups[group.group_id].items()
+                for (name, index), (offset, text) in self.groups.get(group.group_id, {}).items()
             ]
-        return offset_fetch.OffsetFetchResponse(groups=groups)
+        if request.groups:
+            return offset_fetch.OffsetFetchResponse(groups=groups)
+        return offset_fetch.OffsetFetchResponse(topics=groups[0].topics, error_code=groups[0].error_code)

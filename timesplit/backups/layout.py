@@ -33,6 +33,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sharding.api.backups import HIDDEN_SOURCE, Origin, SavedSource, SavedView
+from sharding.api.mirrored_offsets import OffsetOrigin
 from sharding.api.mirrors import MirrorState
 from sharding.topics.configs import HISTORY_REPLICATION, REMOTE_STORAGE
 
@@ -132,6 +133,14 @@ class SavedCommit(msgspec.Struct, frozen=True):
     metadata: str
 
 
+class SavedOrigin(msgspec.Struct, frozen=True):
+    """The origin of a group's offset in a mirror. It has no commit if the offset was deleted."""
+
+    group: str
+    partition: int
+    origin: OffsetOrigin
+
+
 class SavedTopic(msgspec.Struct, frozen=True):
     """A topic as of `saved_ms`. `configs` includes its schema, and `tick` is its last tick, or 0 without ticks.
 
@@ -168,6 +177,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     last_records: dict[int, tuple[int, int]] = {}
     materialized: SavedView | None = None
     mirror: MirrorState | None = None
+    offset_origins: list[SavedOrigin] = []
 
     @property
     def key_sources(self) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ import msgspec
 
 from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import RESTORE_FROM
+from sharding.api.mirrored_offsets import ORIGINS_MIN_FORMAT
 from sharding.api.topics import OFFSETS_TOPIC
 from sharding.topics.configs import (
     ICEBERG,
@@ -34,6 +35,7 @@ from .access import RestoredAccess, read_access, restore_access
 from .erased_records import find_escaped_erasures
 from .errors import BackupError, DamagedBackupError, TopicError, is_forbidden
 from .generations import read_generation
+from .group_offsets import restore_origins
 from .layout import Backup, SavedFile, SavedTopic, list_topic_files, read_backup, translate_disk_errors, verify_files
 from .ledgers import fetch_ledgers, link_ledger, merge_ledgers, read_ledger, send_ledger
 from .materialized import restore_view, sort_for_restore
@@ -187,6 +189,10 @@ class _RestoreJob:
         known_ms = min(last.saved_ms, last.ledger_ms or last.saved_ms)
         return restored._replace(notes=[*restored.notes, *notes], unknown_erasures_ms=None if is_known else known_ms)
 
+    @property
+    def _has_origins(self) -> bool:
+        return cast("int", self._cluster.get("format", 0)) >= ORIGINS_MIN_FORMAT
+
     def _load_topic(self, kafka: KafkaCluster, loader: TopicLoader) -> RestoredTopic:
         client, topic, name, notes = self._client, loader.topic, loader.name, list[str]()
         replicas = min(topic.replication_factor, len(self._nodes))
@@ -211,7 +217,9 @@ class _RestoreJob:
                 _change_settings(client, name, {setting: topic.configs.get(setting) for setting in initial})
             topic_id = cast("str", client.request_object("GET", make_path("topics", name))["topic_id"])
             # Before the load, so that a consumer that starts meanwhile waits at its own offset.
-            group_count = _commit_offsets(kafka, topic, name, topic_id, notes)
+            accepted_groups = _commit_offsets(kafka, topic, name, topic_id, notes)
+            if topic.mirror is not None and name == topic.name and self._has_origins:
+                notes += restore_origins(client, topic, accepted_groups)
             notes += restore_view(client, loader, self._new_ids)
             notes += loader.load()
             notes += _keep_ledger(client, loader, is_same_cluster=self._is_same_cluster)
@@ -227,7 +235,7 @@ class _RestoreJob:
         self._new_ids.append((topic, topic_id))
         if has_table:
             notes += _enable_table(client, name)
-        return RestoredTopic(name, loader.record_count, group_count, [*notes, *list_sync_notes(topic, name)])
+        return RestoredTopic(name, loader.record_count, len(accepted_groups), [*notes, *list_sync_notes(topic, name)])
 
     def _add_cluster_erasures(self, ledger: ErasureLedger, topic: SavedTopic, name: str) -> bool:
         """Add the erasures of the topic's names and `key_sources`, and return whether the ledger is now complete."""
@@ -375,8 +383,8 @@ def _check_owner(found: Row, loader: TopicLoader) -> None:
         )
 
 
-def _commit_offsets(kafka: KafkaCluster, topic: SavedTopic, name: str, topic_id: str, notes: list[str]) -> int:
-    """Commit the saved offsets, and return the number of groups that accepted them."""
+def _commit_offsets(kafka: KafkaCluster, topic: SavedTopic, name: str, topic_id: str, notes: list[str]) -> set[str]:
+    """Commit the saved offsets, and return the groups that accepted them."""
     groups: dict[str, list[Commit]] = {}
     for one in topic.commits:
         target, offset = f"{name}.{one.view}" if one.view else name, one.offset
@@ -398,7 +406,7 @@ def _commit_offsets(kafka: KafkaCluster, topic: SavedTopic, name: str, topic_id:
         metadata = one.metadata.replace(topic.topic_id, topic_id)
         groups.setdefault(one.group, []).append(Commit(target, one.partition, offset, metadata))
     notes[:] = dict.fromkeys(notes)
-    count = 0
+    accepted: set[str] = set()
     for group, commits in groups.items():
         code = kafka.commit(group, commits)
         if code in {ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.TOPIC_AUTHORIZATION_FAILED}:
@@ -406,5 +414,5 @@ def _commit_offsets(kafka: KafkaCluster, topic: SavedTopic, name: str, topic_id:
         elif code:
             notes.append(f"group {group} keeps its current offsets ({code.name}): it has active members")
         else:
-            count += 1
-    return count
+            accepted.add(group)
+    return accepted

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import HIDDEN_SOURCE, RESTORE_FROM
+from sharding.api.mirrored_offsets import ORIGINS_MIN_FORMAT
 from sharding.cluster.view_names import split_view_name
 from sharding.errors import RemoteStorageError
 from sharding.topics.configs import is_restoring
@@ -30,6 +31,7 @@ from store.records.erasure_ledger import LEDGER_MIN_FORMAT
 from ..clients.errors import RetriesExhaustedError
 from ..clients.kafka import Bounds, CodedKafkaError, Commit, KafkaCluster, TopicPartition
 from ..clients.kafka_tunnel import open_kafka
+from ..clients.mirrored_offsets import list_mirrored_groups, read_mirrored_group
 from ..clients.node_client import ClientError, NodeClient, Row, fetch_current_topics, get_rows, make_path
 from ..clients.retry import limit_retries
 from .access import save_access
@@ -37,6 +39,7 @@ from .errors import BackupError, DamagedBackupError, SourceChangedError, TopicEr
 from .flush import flush
 from .generation_eraser import GenerationEraser
 from .generations import add_generation
+from .group_offsets import SavedGroups
 from .layout import (
     EXACT_FORMAT,
     FIRST_FORMAT,
@@ -323,7 +326,7 @@ class _BackupJob:
             self._report_failure(name, f"{error} during each of {ATTEMPTS_MAX} attempts. Run the backup again.")
 
     def _save_snapshot(self, topic_ids: Sequence[str]) -> None:
-        saved_ms, commits = _now_ms(), self._read_commits()
+        saved_ms, groups = _now_ms(), self._read_groups()
         listed = {
             one["topic_id"]: one for one in fetch_current_topics(self._client) if one["name"] not in self._failed_topics
         }
@@ -347,10 +350,12 @@ class _BackupJob:
         for saver in ready:
             with self._isolate((source := saver.source).name, source.topic_id):
                 old = self._known.get(source.topic_id)
-                kept = [] if old is None else [one for one in old.commits if one.group in self._failed_groups]
-                progress = saver.save_records(bounds, [*commits.get(source.name, []), *kept], saved_ms)
+                commits = groups.list_commits(source.name, old, self._failed_groups)
+                progress = saver.save_records(bounds, commits, saved_ms)
                 self.saved[source.topic_id] = replace(
-                    self._keep_sources(progress.topic, old), generation=self._generation
+                    self._keep_sources(progress.topic, old),
+                    generation=self._generation,
+                    offset_origins=groups.list_origins(source.name, old, self._failed_groups),
                 )
                 self._on_topic(progress)
 
@@ -416,16 +421,28 @@ class _BackupJob:
         self._failed_topics.add(name)
         self.failures.append(f"Topic {name!r} was not saved: {cause}")
 
-    def _read_commits(self) -> dict[str, list[SavedCommit]]:
-        """Return the committed offsets of the groups that the user may describe, by topic name."""
-        by_topic: dict[str, list[SavedCommit]] = {}
+    def _read_groups(self) -> SavedGroups:
+        """Return the committed offsets and origins of the groups that the user may describe."""
+        groups = SavedGroups()
         for row in get_rows(self._client.request_object("GET", "/groups"), "groups"):
             for commit in self._fetch_commits(group := cast("str", row["group"])):
                 view_parts = split_view_name(commit.topic)
                 topic, view = (commit.topic, "") if view_parts is None else (view_parts[0], view_parts[1].value)
-                saved = SavedCommit(group, view, commit.partition, commit.offset, commit.metadata)
-                by_topic.setdefault(topic, []).append(saved)
-        return by_topic
+                groups.add_commit(topic, SavedCommit(group, view, commit.partition, commit.offset, commit.metadata))
+        has_mirrors = any(topic.get("mirror") for topic in fetch_current_topics(self._client))
+        if has_mirrors and self._data_format >= ORIGINS_MIN_FORMAT:
+            self._read_origins(groups)
+        return groups
+
+    def _read_origins(self, groups: SavedGroups) -> None:
+        try:
+            with limit_retries(self._limit.is_reached):
+                for group in list_mirrored_groups(self._client):
+                    if group not in self._failed_groups:
+                        groups.add_mirrored_offsets(group, read_mirrored_group(self._client, group).offsets)
+        except RetriesExhaustedError as error:
+            self._limit.record_failure(error)
+            self.failures.append(f"The backup does not record which group offsets a mirror has copied: {error}")
 
     def _fetch_commits(self, group: str) -> list[Commit]:
         try:

@@ -18,6 +18,8 @@ from .time_options import parse_time_ms
 
 EARLIEST: Final = "earliest"
 LATEST: Final = "latest"
+# The default id would leave the origin of an offset unknown, so a mirror could undo the reset.
+CLIENT_ID: Final = "timesplit-groups"
 
 
 @click.group(name="groups", cls=DefaultListGroup)
@@ -121,7 +123,7 @@ def reset(  # noqa: PLR0913 - the options of one command
     client = NodeClient(address)
     member_count = _fetch_member_count(client, group, is_needed=not topics)
     nodes = get_rows(client.request_object("GET", "/cluster"), "nodes")
-    with KafkaCluster(select_servers(nodes, client.credentials)) as kafka:
+    with KafkaCluster(select_servers(nodes, client.credentials), CLIENT_ID) as kafka:
         committed = {(one.topic, one.partition): one.offset for one in kafka.fetch_commits(group)}
         partitions = _parse_partitions(client, topics or dict.fromkeys(topic for topic, _ in committed))
         if shift is not None:

@@ -4,13 +4,15 @@ import re
 import signal
 import sys
 from pathlib import Path
+from typing import Final
 
 import click
 
 from ..clients.failover import FailoverClient
 from ..clients.node_address import NodeTarget
 from ..errors import TimesplitError
-from ..mirrors.mirror import Mirror
+from ..mirrors.groups import Resolutions
+from ..mirrors.mirror import Mirror, MirrorOptions
 from ..mirrors.promotion import describe_transaction, promote_by_force, promote_verified
 from ..mirrors.source import load_servers
 from ..mirrors.target import MirrorTarget
@@ -18,12 +20,16 @@ from .aliases import AliasedGroup
 from .connection_options import node_options, options
 from .mirror_report import NO_MATCH, MirrorReport
 
+EVERY_NAME: Final = re.compile(".*")
 
-def _compile_pattern(_: click.Context, __: click.Parameter, text: str) -> re.Pattern[str]:
+
+def _compile_pattern(_: click.Context, __: click.Parameter, text: str | None) -> re.Pattern[str] | None:
+    if text is None:
+        return None
     try:
         return re.compile(text)
     except re.error as error:
-        raise click.BadParameter(f"{text!r} is not a regular expression: {error}. Use '.*' for all topics.") from error
+        raise click.BadParameter(f"{text!r} is not a regular expression: {error}. Use '.*' for all names.") from error
 
 
 _source_options = options(
@@ -43,6 +49,27 @@ _source_options = options(
     ),
 )
 
+_choice_options = options(
+    click.option(
+        "--accept-loss-of",
+        metavar="REGEX",
+        callback=_compile_pattern,
+        help="In these topics, skip the records and tombstones that Kafka deleted before their copy.",
+    ),
+    click.option(
+        "--keep-offsets-of",
+        metavar="REGEX",
+        callback=_compile_pattern,
+        help="Resolve the conflicts of these groups by keeping their offsets here, even if they skip records.",
+    ),
+    click.option(
+        "--copy-offsets-of",
+        metavar="REGEX",
+        callback=_compile_pattern,
+        help="Replace the offsets that these groups have here by Kafka's, and let them follow Kafka again.",
+    ),
+)
+
 
 @click.group(name="mirror", cls=AliasedGroup)
 def command() -> None:
@@ -52,7 +79,8 @@ def command() -> None:
 @command.command()
 @_source_options
 @click.option("--once", is_flag=True, help="Stop at the current ends. Exit with 1 if a topic has a problem.")
-@click.option("--accept-loss", is_flag=True, help="Skip records and tombstones that Kafka deleted before their copy.")
+@click.option("--accept-loss", is_flag=True, help="Apply --accept-loss-of to all topics.")
+@_choice_options
 @node_options
 def run(  # noqa: PLR0913 - one parameter per option
     kafka: str,
@@ -61,15 +89,24 @@ def run(  # noqa: PLR0913 - one parameter per option
     source_config: Path | None,
     once: bool,
     accept_loss: bool,
+    accept_loss_of: re.Pattern[str] | None,
+    keep_offsets_of: re.Pattern[str] | None,
+    copy_offsets_of: re.Pattern[str] | None,
     address: NodeTarget,
     is_json: bool,
 ) -> int:
     """Copy records, settings and group offsets from the brokers at KAFKA (HOST:PORT) into read-only topics."""
+    if accept_loss and accept_loss_of:
+        raise click.UsageError("Use either --accept-loss, which applies to all topics, or --accept-loss-of.")
+    if (keep_offsets_of or copy_offsets_of) and not once:
+        # A running mirror would also apply the choice to later resets, which the operator has not seen.
+        raise click.UsageError("--keep-offsets-of and --copy-offsets-of need --once. Another mirror may keep running.")
+    accepted_losses = EVERY_NAME if accept_loss else accept_loss_of
+    mirror_options = MirrorOptions(pattern, accepted_losses, Resolutions(keep_offsets_of, copy_offsets_of))
     if not once:
         signal.signal(signal.SIGTERM, lambda _, __: sys.exit(0))
     servers, report = load_servers(kafka, source_config), MirrorReport(is_json=is_json, is_following=not once)
-    with Mirror(servers, FailoverClient(address), pattern, report) as mirror:
-        mirror.losses.is_accepted = accept_loss
+    with Mirror(servers, FailoverClient(address), mirror_options, report) as mirror:
         if not once:
             mirror.follow()
         mirror.catch_up()
@@ -83,16 +120,32 @@ def run(  # noqa: PLR0913 - one parameter per option
 @command.command()
 @_source_options
 @click.option("--force", is_flag=True, help="Do not contact the source. Records that were not copied stay missing.")
+@_choice_options
 @node_options
-def promote(
-    kafka: str, *, pattern: re.Pattern[str], source_config: Path | None, force: bool, address: NodeTarget, is_json: bool
+def promote(  # noqa: PLR0913 - one parameter per option
+    kafka: str,
+    *,
+    pattern: re.Pattern[str],
+    source_config: Path | None,
+    force: bool,
+    accept_loss_of: re.Pattern[str] | None,
+    keep_offsets_of: re.Pattern[str] | None,
+    copy_offsets_of: re.Pattern[str] | None,
+    address: NodeTarget,
+    is_json: bool,
 ) -> int:
     """Copy the rest, verify that the source's producers have stopped, and make the mirrored topics writable."""
+    if force and (accept_loss_of or keep_offsets_of or copy_offsets_of):
+        raise click.UsageError(
+            "--force does not contact the source, so it cannot be combined with --accept-loss-of, --keep-offsets-of"
+            " or --copy-offsets-of."
+        )
+    mirror_options = MirrorOptions(pattern, accept_loss_of, Resolutions(keep_offsets_of, copy_offsets_of))
     client, report = FailoverClient(address), MirrorReport(is_json=is_json)
     if force:
         topics, groups = promote_by_force(MirrorTarget(client), pattern), {}
     else:
-        with Mirror(load_servers(kafka, source_config), client, pattern, report) as mirror:
+        with Mirror(load_servers(kafka, source_config), client, mirror_options, report) as mirror:
             groups, topics = promote_verified(mirror, MirrorTarget(client)), mirror.topics.values()
     if not topics:
         raise TimesplitError(NO_MATCH.replace("No topic", "No mirror"))

@@ -7,6 +7,7 @@ from typing import Final
 import click
 import orjson
 
+from ..mirrors.group_reports import GroupReport, Severity
 from ..mirrors.progress import TopicProgress
 from .data_warnings import show_warnings
 from .tables import format_table, get_terminal_width, show_json
@@ -48,14 +49,16 @@ class MirrorReport:
                 text = orjson.dumps({"topics": self._rows}).decode() if self._is_json else _format(self._rows) + "\n"
                 click.echo(text, err=not self._is_following)
 
-    def show_result(self, topics: Collection[TopicProgress], groups: Mapping[str, str]) -> int:
+    def show_result(self, topics: Collection[TopicProgress], groups: Mapping[str, GroupReport]) -> int:
         """Print the final state, and return the exit code."""
         self._show_problems(topics)
-        for group, reason in sorted(groups.items()):
+        reasons = {group: groups[group].reason for group in sorted(groups)}
+        for group, reason in reasons.items():
             self.warn(f"The offsets of group {group!r} differ from the source's: {reason}")
         rows = [_make_row(one) for one in topics]
         if self._is_json:
-            show_json({"topics": rows, "differing_groups": groups})
+            conflicts = [group for group in reasons if groups[group].severity is Severity.CONFLICT]
+            show_json({"topics": rows, "differing_groups": reasons, "conflicting_groups": conflicts})
         else:
             click.echo(_format(rows))
         return int(any(one.problem for one in topics))

@@ -1,121 +1,202 @@
-"""Copies the offsets of consumer groups, with their metadata and without their leader epochs.
+"""Copies the offsets of consumer groups, as `offset_rules` decides.
 
-An offset is lowered only while its group has members at the source. Otherwise the group may have moved here already.
+A group is read here first and then in Kafka, and its changes are conditional on the first read. So neither a client's
+commit nor the newer reading of a second mirror is ever overwritten.
 """
 
-from collections.abc import Container, Iterator
-from dataclasses import replace
+import re
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Final
 
-from gateway.wire.error_codes import ErrorCode
-from gateway.wire.messages.list_groups import ListGroupsRequest
-from gateway.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from sharding.api.mirrored_offsets import NO_OFFSET, MirroredGroup, MirroredOffset, OffsetWriter
 
-from ..clients.connection import LIST_GROUPS, OFFSET_FETCH
-from ..clients.kafka import CodedKafkaError, Commit, KafkaCluster, TopicPartition
+from ..clients.errors import RetriesExhaustedError
+from ..clients.kafka import Commit, TopicPartition
+from ..clients.node_client import RetriableError
+from ..errors import TimesplitError
 from .brokers import SourceUnavailableError
+from .group_reports import Comparison, GroupReport, Severity, report_group, report_vanished
+from .offset_rules import GroupFacts, Outcome, Resolution, decide_offset, decide_promoted_offset, is_deleted
 from .source import Offsets, Source
+from .source_groups import ListedGroup, fetch_all_groups, fetch_groups
+from .target_groups import GroupRejectedError, TargetGroups
 
-OFFSET_FETCH_MANY: Final = replace(OFFSET_FETCH, version=8)
-OFFSET_DIFFERS: Final = "Its offset in"
-_REASONS: Final = {
-    ErrorCode.UNKNOWN_MEMBER_ID: "It has members here, so its offsets were not copied.",
-    ErrorCode.GROUP_AUTHORIZATION_FAILED: "This cluster denies access. Add an ACL for Read on the group.",
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "This cluster denies access. Add an ACL for Read on the group's topics.",
-}
+# A small batch leaves little time for a group to change between its read and its write.
+GROUPS_PER_BATCH: Final = 50
+ATTEMPTS_MAX: Final = 5
+_SOURCE_DENIES: Final = "The source denies access. Add an ACL there for Describe on the group."
+_KEEPS_CHANGING: Final = "Its offsets here changed during each attempt to compare them. Run the command again."
+
+Commits = Mapping[TopicPartition, Commit]
 
 
-def copy_groups(source: Source, target: KafkaCluster, ends: Offsets, copied: dict[str, object]) -> dict[str, str]:
-    """Copy the offsets in these partitions, up to their copied ends, and return why each group still differs.
+@dataclass(frozen=True, slots=True)
+class Resolutions:
+    """The patterns of the groups for which the operator has chosen a side."""
 
-    `copied` remembers the groups that were equal, which are skipped until they change at the source.
-    If a coordinator is unavailable, this copies the other groups and then raises SourceUnavailableError.
+    keep_here: re.Pattern[str] | None = None
+    copy_kafka: re.Pattern[str] | None = None
+
+    def choose(self, group: str) -> Resolution:
+        is_kept = self.keep_here is not None and self.keep_here.fullmatch(group) is not None
+        is_copied = self.copy_kafka is not None and self.copy_kafka.fullmatch(group) is not None
+        if is_kept and is_copied:
+            raise TimesplitError(f"Group {group!r} matches both --keep-offsets-of and --copy-offsets-of. Narrow one.")
+        if is_kept:
+            return Resolution.KEEP_HERE
+        return Resolution.COPY_KAFKA if is_copied else Resolution.NONE
+
+
+@dataclass(slots=True)
+class GroupPass:
+    """One pass over the groups. `ends` has the copied ends of the mirrors' partitions.
+
+    `outages` explain why some groups could not be compared.
     """
-    reasons = dict[str, str]()
-    for name, state, commits in _fetch_groups(source, ends):
-        if commits is None:
-            reasons[name] = "The source denies access. Add an ACL there for Describe on the group."
-        elif copied.get(name) != commits:
-            reasons[name] = _copy_group(target, name, commits, ends, state)
-            copied[name] = None if reasons[name] else commits
-    return {name: reason for name, reason in reasons.items() if reason}
+
+    ends: Offsets
+    promoted: Collection[TopicPartition]
+    reports: dict[str, GroupReport] = field(default_factory=dict[str, GroupReport])
+    outages: list[Exception] = field(default_factory=list[Exception])
+
+    def __contains__(self, key: object) -> bool:
+        return key in self.ends or key in self.promoted
+
+    def add_source_failures(self, failures: Sequence[str]) -> None:
+        if failures:
+            self.outages.append(SourceUnavailableError(f"Cannot read all consumer groups of the source: {failures[0]}"))
 
 
-def find_unmoved_groups(
-    source: Source, target: KafkaCluster, promoted: Container[TopicPartition], seen: dict[str, Offsets]
-) -> dict[str, str]:
-    """Describe the groups that have committed offsets of promoted partitions at the source. Nothing is copied.
+class GroupCopier:
+    def __init__(self, source: Source, target: TargetGroups, resolutions: Resolutions) -> None:
+        self._source = source
+        self._target = target
+        self._resolutions = resolutions
+        # The commits in Kafka at each group's last comparison, and the groups that need no other until these change.
+        self._compared: dict[str, Commits] = {}
+        self._finished: set[str] = set()
 
-    Kafka does not report the time of a commit. An offset counts if it has changed since the last call, whose offsets
-    are in `seen`, or if it is new and ahead of the offset here.
-    """
-    groups = {name: {one[:2]: one.offset for one in found or ()} for name, _, found in _fetch_groups(source, promoted)}
-    reasons = dict[str, str]()
-    for name, offsets in groups.items():
-        before = seen.get(name, {})
-        changed = {key: offset for key, offset in offsets.items() if before.get(key) != offset}
+    def copy(self, ends: Offsets, promoted: Collection[TopicPartition], *, is_complete: bool) -> GroupPass:
+        """Compare the groups that have changed in Kafka, or all if `is_complete`, and copy their offsets."""
+        current = GroupPass(ends, promoted)
+        if not ends and not promoted:
+            return current
+        self._target.check_format()
+        found = fetch_all_groups(self._source, current)
+        current.add_source_failures(found.failures)
+        for name in found.denied:
+            current.reports[name] = GroupReport(Severity.PROBLEM, _SOURCE_DENIES)
+        if not found.failures:
+            names = {group.name for group in found.commits}
+            self._compared = {name: commits for name, commits in self._compared.items() if name in names}
+            self._finished &= names
+        if is_complete:
+            self._finished.clear()
+
+        due: list[ListedGroup] = []
+        for group, commits in found.commits.items():
+            # Contradictory options must fail before any group is changed.
+            self._resolutions.choose(group.name)
+            if group.name not in self._finished or commits != self._compared[group.name]:
+                self._finished.discard(group.name)
+                due.append(group)
+        for first in range(0, len(due), GROUPS_PER_BATCH):
+            batch = due[first : first + GROUPS_PER_BATCH]
+            for _ in range(ATTEMPTS_MAX):
+                batch = self._copy_batch(batch, current)
+            for group in batch:
+                topics = frozenset(topic for topic, _ in found.commits[group])
+                current.reports[group.name] = GroupReport(Severity.DIFFERENCE, _KEEPS_CHANGING, topics)
+        return current
+
+    def report_vanished_offsets(self, current: GroupPass) -> None:
+        """Add the groups to a complete pass that have a copied offset which Kafka no longer has.
+
+        Such an offset stays, because Kafka does not say whether it was deleted or has expired.
+        """
+        for name in self._target.list_tracked():
+            if name in current.reports:
+                continue
+            with suppress(GroupRejectedError):
+                for here in self._target.read(name).offsets:
+                    key = here.topic, here.partition
+                    is_copy = here.origin.writer is OffsetWriter.MIRROR and here.offset != NO_OFFSET
+                    if is_copy and key in current.ends and key not in self._compared.get(name, {}):
+                        current.reports[name] = report_vanished(here)
+
+    def _copy_batch(self, groups: Sequence[ListedGroup], current: GroupPass) -> list[ListedGroup]:
+        """Copy the offsets of these groups, and return those that have changed here meanwhile."""
+        states: dict[ListedGroup, MirroredGroup] = {}
+        for group in groups:
+            try:
+                states[group] = self._target.read(group.name)
+            except GroupRejectedError as error:
+                current.reports[group.name] = GroupReport(Severity.PROBLEM, str(error))
+            except (RetriableError, RetriesExhaustedError) as error:
+                current.outages.append(error)
+
+        found = fetch_groups(self._source, states, current)
+        current.add_source_failures(found.failures)
+        for name in found.denied:
+            current.reports[name] = GroupReport(Severity.PROBLEM, _SOURCE_DENIES)
+        outdated: list[ListedGroup] = []
+        for group, commits in found.commits.items():
+            try:
+                if not self._copy_group(group, states[group], commits, current):
+                    outdated.append(group)
+            except (RetriableError, RetriesExhaustedError) as error:
+                current.outages.append(error)
+        return outdated
+
+    def _copy_group(self, group: ListedGroup, state: MirroredGroup, commits: Commits, current: GroupPass) -> bool:
+        """Return False if nothing was done, because `state` is outdated."""
+        comparisons = self._compare(group, state, commits, current)
+        changes = [row.decision.change for row in comparisons if row.decision.change is not None]
         try:
-            here = {one[:2]: one.offset for one in target.fetch_commits(name)} if changed else {}
-        except CodedKafkaError as error:
-            reasons[name] = _REASONS.get(error.code, f"This cluster cannot read its offsets: {error.code.description}.")
-            continue
-        if topics := {key[0] for key, offset in changed.items() if key in before or offset > here.get(key, -1)}:
-            reasons[name] = (
-                f"It has newer commits in Kafka for promoted topics: {', '.join(sorted(topics))}. Stop its consumers"
-                " there, check its offsets here, and restart them with this cluster's address."
-            )
-    seen.clear()
-    seen.update(groups)
-    return reasons
+            if changes and not self._target.change(group.name, changes):
+                return False
+        except GroupRejectedError as error:
+            current.reports[group.name] = self._report_rejection(group.name, str(error), comparisons)
+            return True
 
+        report = report_group(group.name, comparisons)
+        if report is not None:
+            current.reports[group.name] = report
+        self._compared[group.name] = commits
+        # These two outcomes end without a change in Kafka.
+        if not any(row.decision.outcome in {Outcome.CAPPED, Outcome.BLOCKED} for row in comparisons):
+            self._finished.add(group.name)
+        return True
 
-def _fetch_groups(source: Source, keys: Container[TopicPartition]) -> Iterator[tuple[str, str, list[Commit] | None]]:
-    """Yield the name, state and commits of each group of these partitions. The commits are None if access is denied."""
-    partitions = [one for topic in source.fetch_metadata(["__consumer_offsets"]).topics for one in topic.partitions]
-    failures = ["A partition of __consumer_offsets has no leader." for one in partitions if one.leader_id < 0]
-    brokers = source.brokers
-    requests = dict.fromkeys(brokers.addresses.values(), ListGroupsRequest())
-    for address, listed in brokers.call_each(LIST_GROUPS, requests).items():
-        if isinstance(listed, str) or listed.error_code:
-            failures.append(listed if isinstance(listed, str) else f"{ErrorCode(listed.error_code).name}.")
-            continue
-        states = {one.group_id: one.group_state for one in listed.groups if one.protocol_type != "share"}
-        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(name, topics=None) for name in states])
-        response = brokers.call_each(OFFSET_FETCH_MANY, {address: request})[address] if states else None
-        if isinstance(response, str):
-            failures.append(response)
-            continue
-        for group in response.groups if response else ():
-            name, code = group.group_id, ErrorCode(group.error_code)
-            commits = [
-                Commit(topic.name, one.partition_index, one.committed_offset, one.metadata or "")
-                for topic in group.topics
-                for one in topic.partitions
-                if one.committed_offset >= 0 and (topic.name, one.partition_index) in keys
-            ]
-            if code is ErrorCode.GROUP_AUTHORIZATION_FAILED:
-                yield name, states[name], None
-            elif code and code is not ErrorCode.GROUP_ID_NOT_FOUND:
-                failures.append(f"{code.name} for group {name!r}.")
-            elif commits:
-                yield name, states[name], commits
-    if failures:
-        raise SourceUnavailableError(f"Cannot read all consumer groups of the source: {failures[0]}")
+    def _report_rejection(self, name: str, reason: str, comparisons: Sequence[Comparison]) -> GroupReport:
+        if self._resolutions.choose(name) is Resolution.KEEP_HERE:
+            return GroupReport(Severity.PROBLEM, reason)
+        unsafe_topics: set[str] = set()
+        for here, kafka, decision in comparisons:
+            is_commit = decision.change is not None and decision.change.offset is not None
+            if decision.would_skip or (is_commit and here.offset > kafka.offset):
+                unsafe_topics.add(kafka.topic)
+        return GroupReport(Severity.PROBLEM, reason, frozenset(unsafe_topics))
 
-
-def _copy_group(target: KafkaCluster, group: str, commits: list[Commit], ends: Offsets, state: str) -> str:
-    changes, reason, is_active = list[Commit](), "", state not in {"Empty", "Dead"}
-    try:
-        current = {one[:2]: one for one in target.fetch_commits(group)}
-        for one in commits:
-            here, capped = current.get(one[:2]), one._replace(offset=min(one.offset, ends[one[:2]]))
-            # The cap alone lowers nothing, because another mirror may have copied more.
-            if here is None or here.offset <= capped.offset or (here.offset > one.offset and is_active):
-                changes += [capped] if capped != here else []
-                here = capped
-            if here.offset != one.offset:
-                reason = f"{OFFSET_DIFFERS} {one.topic}-{one.partition} is {here.offset} here, {one.offset} in Kafka."
-        code = target.commit(group, changes) if changes else ErrorCode.NONE
-    except CodedKafkaError as error:
-        code = error.code
-    return _REASONS.get(code, f"This cluster rejects its offsets: {code.description}.") if code else reason
+    def _compare(
+        self, group: ListedGroup, state: MirroredGroup, commits: Commits, current: GroupPass
+    ) -> list[Comparison]:
+        facts = GroupFacts(
+            has_members_here=state.has_members,
+            has_members_in_kafka=group.has_members,
+            is_deleted_here=is_deleted(state),
+            resolution=self._resolutions.choose(group.name),
+        )
+        offsets = {(row.topic, row.partition): row for row in state.offsets}
+        seen = self._compared.get(group.name, {})
+        comparisons: list[Comparison] = []
+        for key, kafka in commits.items():
+            here = offsets.get(key) or MirroredOffset(*key)
+            if key in current.ends:
+                decision = decide_offset(here, kafka, current.ends[key], facts)
+            else:
+                decision = decide_promoted_offset(here, kafka, seen[key].offset if key in seen else None, facts)
+            comparisons.append(Comparison(here, kafka, decision))
+        return comparisons

@@ -8,6 +8,7 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from gateway.wire.error_codes import ErrorCode
@@ -21,18 +22,20 @@ from ..clients.node_client import ClientError, NodeClient, RetriableError
 from .brokers import SourceUnavailableError
 from .comparison import TailComparer
 from .discovery import TopicDiscovery
-from .groups import OFFSET_DIFFERS, copy_groups, find_unmoved_groups
+from .group_reports import GroupReport, Severity
+from .groups import GroupCopier, GroupPass, Resolutions
 from .progress import Sample, TopicProgress, take_results
 from .risks import LossPolicy, stop_diverged
 from .source import Offsets, Source
 from .target import MirrorTarget
+from .target_groups import TargetGroups
 from .transfer import BUSY_S, LANES_MAX, RecordTransfer
 
 # Together with the duration of a round, this is the longest delay of a record.
 ROUND_S: Final = 0.6
 DISCOVERY_S: Final = 5.0
 GROUPS_S: Final = 5.0
-# Unchanged groups are compared again after this time, because their offsets here may have been deleted.
+# Unchanged groups are compared again after this time, because their offsets here may have expired.
 ALL_GROUPS_S: Final = 120.0
 # A catch-up waits this long for the transactions that are open at its ends.
 TRANSACTION_WAIT_S: Final = 5.0
@@ -44,19 +47,29 @@ class MirrorObserver(Protocol):
     def show_progress(self, topics: Collection[TopicProgress]) -> None: ...
 
 
+@dataclass(frozen=True, slots=True)
+class MirrorOptions:
+    """Patterns for the topics to copy and for those whose losses are accepted, and the choices for groups."""
+
+    topics: re.Pattern[str]
+    accepted_losses: re.Pattern[str] | None = None
+    resolutions: Resolutions = field(default_factory=Resolutions)
+
+
 class Mirror(ExitStack):
     """A context manager that owns the connections and threads. It fails at once if a cluster is unreachable."""
 
-    def __init__(self, servers: Servers, client: NodeClient, names: re.Pattern[str], observer: MirrorObserver) -> None:
+    def __init__(self, servers: Servers, client: NodeClient, options: MirrorOptions, observer: MirrorObserver) -> None:
         super().__init__()
-        cluster, self.losses = client.request_object("GET", "/cluster"), LossPolicy(observer.warn)
+        cluster = client.request_object("GET", "/cluster")
+        losses = LossPolicy(observer.warn, options.accepted_losses)
         with ExitStack() as stack:
-            self._source, self._group_source = (stack.enter_context(Source(servers)) for _ in range(2))
-            kafka, self._group_kafka = (stack.enter_context(open_kafka(client, cluster)) for _ in range(2))
+            self._source, group_source = (stack.enter_context(Source(servers)) for _ in range(2))
+            kafka, group_kafka = (stack.enter_context(open_kafka(client, cluster)) for _ in range(2))
             self._threads = stack.enter_context(ThreadPoolExecutor(LANES_MAX + 1))
             self._target = MirrorTarget(client)
-            self._discovery = TopicDiscovery(self._source, self._target, names, self.losses)
-            self._group_source.check()
+            self._discovery = TopicDiscovery(self._source, self._target, options.topics, losses)
+            group_source.check()
             if (acls := self._source.probe_acls()) is ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
                 observer.warn("The source may hide consumer groups. Add an ACL there for Describe on the cluster.")
             # A cluster that rejects this request has ACLs.
@@ -69,29 +82,37 @@ class Mirror(ExitStack):
             self.push(stack.pop_all())
         self.topics: Mapping[str, TopicProgress] = self._discovery.topics
         self._observer = observer
-        self._promoted_commits: dict[str, Offsets] = {}
+        self._groups = GroupCopier(group_source, TargetGroups(client, group_kafka), options.resolutions)
         self._comparer = TailComparer(self._source, client, kafka)
-        self._transfer = RecordTransfer(self._source, self._target, self.topics, self.losses, self._threads)
+        self._transfer = RecordTransfer(self._source, self._target, self.topics, losses, self._threads)
         self._next_round_s = self._next_discovery_s = 0.0
 
     def follow(self) -> None:
         """Copy until the process is interrupted. Stopped topics are checked again, so that a remedy takes effect."""
-        groups: Future[dict[str, str]] | None = None
-        next_groups_s, copied, scope = 0.0, dict[str, object](), None
+        groups: Future[GroupPass] | None = None
+        next_groups_s, scope = 0.0, None
+        reported: set[tuple[str, Severity]] = set()
         while True:
             self._run_round(retries_stopped=True)
             if groups is not None and groups.done():
-                try:
-                    # Different offsets are normal while consumers run.
-                    for group, reason in (one for one in groups.result().items() if OFFSET_DIFFERS not in one[1]):
-                        self._observer.warn(f"The offsets of group {group!r} are not copied. {reason}")
-                except _OUTAGES as error:
-                    self._observer.warn(f"Some group offsets are not copied yet: {error}")
+                self._warn_about_groups(groups.result(), reported)
                 groups, next_groups_s = None, time.monotonic() + GROUPS_S
             if groups is None and time.monotonic() >= next_groups_s:
                 before, scope = scope, (next_groups_s // ALL_GROUPS_S, [one.target_id for one in self.topics.values()])
-                copied = copied if scope == before else {}
-                groups = self._threads.submit(self._copy_groups, self._list_positions(), self._list_promoted(), copied)
+                is_complete = scope != before
+                if is_complete:
+                    reported.clear()
+                ends, promoted = self._list_positions(), self._list_promoted()
+                groups = self._threads.submit(self._copy_groups, ends, promoted, is_complete=is_complete)
+
+    def _warn_about_groups(self, finished: GroupPass, reported: set[tuple[str, Severity]]) -> None:
+        """Warn once about each group that is not in `reported`, although the offsets in its reason keep changing."""
+        for group, report in finished.reports.items():
+            if report.severity is not Severity.DIFFERENCE and (group, report.severity) not in reported:
+                reported.add((group, report.severity))
+                self._observer.warn(f"The offsets of group {group!r} are not copied. {report.reason}")
+        if finished.outages:
+            self._observer.warn(f"Some group offsets are not copied yet: {finished.outages[0]}")
 
     def catch_up(self, *, is_promotion: bool = False) -> None:
         """Copy up to the current ends, or up to a transaction that stays open. A topic that is stuck gets a problem."""
@@ -115,16 +136,26 @@ class Mirror(ExitStack):
                 elif topic.delay and now_s - steps[topic.name][1] >= retry.RETRY_TIMEOUT_S:
                     topic.problem = f"{end_sentence(topic.delay)} Run the command again when that is resolved."
 
-    def copy_groups(self) -> dict[str, str]:
-        """Copy the group offsets of the healthy mirrors, and return the reason for each group that still differs."""
+    def copy_groups(self) -> dict[str, GroupReport]:
+        """Copy the group offsets of the healthy mirrors, and return a report for each group that still differs."""
         ends, promoted = self._list_positions(), self._list_promoted()
-        return retry.call_with_retry("copying groups", lambda: self._copy_groups(ends, promoted, {}), _OUTAGES)
 
-    def _copy_groups(self, ends: Offsets, promoted: set[TopicPartition], copied: dict[str, object]) -> dict[str, str]:
-        source, kafka = self._group_source, self._group_kafka
-        with retry.limit_retries(lambda _, waited_s: waited_s >= BUSY_S):
-            reasons = copy_groups(source, kafka, ends, copied) if ends else {}
-            return reasons | (find_unmoved_groups(source, kafka, promoted, self._promoted_commits) if promoted else {})
+        def attempt() -> dict[str, GroupReport]:
+            finished = self._copy_groups(ends, promoted, is_complete=True)
+            if finished.outages:
+                raise finished.outages[0]
+            if ends:
+                self._groups.report_vanished_offsets(finished)
+            return finished.reports
+
+        return retry.call_with_retry("copying groups", attempt, _OUTAGES)
+
+    def _copy_groups(self, ends: Offsets, promoted: set[TopicPartition], *, is_complete: bool) -> GroupPass:
+        try:
+            with retry.limit_retries(lambda _, waited_s: waited_s >= BUSY_S):
+                return self._groups.copy(ends, promoted, is_complete=is_complete)
+        except _OUTAGES as error:
+            return GroupPass(ends, promoted, outages=[error])
 
     def _list_promoted(self) -> set[TopicPartition]:
         return {key for one in self.topics.values() if one.is_promoted for key in one.ends}

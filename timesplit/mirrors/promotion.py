@@ -2,6 +2,7 @@
 
 import re
 import time
+from collections.abc import Sequence
 from typing import Final
 
 from sharding.api.mirrors import MirrorLoad
@@ -9,6 +10,7 @@ from sharding.api.mirrors import MirrorLoad
 from ..clients.node_client import ClientError, RetriableError
 from ..clients.retry import call_with_retry
 from ..errors import TimesplitError
+from .group_reports import GroupReport
 from .mirror import Mirror
 from .progress import TopicProgress
 from .target import MirrorTarget
@@ -16,8 +18,11 @@ from .target import MirrorTarget
 QUIET_S: Final = 5.0
 
 
-def promote_verified(mirror: Mirror, target: MirrorTarget) -> dict[str, str]:
-    """Promote the topics whose ends stay unchanged for `QUIET_S`. Return the reason for each group that differs."""
+def promote_verified(mirror: Mirror, target: MirrorTarget) -> dict[str, GroupReport]:
+    """Promote the topics whose ends stay unchanged for `QUIET_S`, and in which no group would skip records.
+
+    Return a report for each group that differs.
+    """
     mirror.catch_up(is_promotion=True)
     before = {name: dict(one.ends) for name, one in mirror.topics.items() if one.is_active}
     if not before:
@@ -29,6 +34,7 @@ def promote_verified(mirror: Mirror, target: MirrorTarget) -> dict[str, str]:
     for topic in (one for one in mirror.topics.values() if one.is_active):
         earlier = before.get(topic.name, {})
         moved = [key for key, end in topic.ends.items() if not earlier.get(key) == end == topic.positions.get(key)]
+        unsafe_groups = sorted(name for name, report in groups.items() if topic.name in report.unsafe_topics)
         if topic.open_transactions:
             topic.problem = (
                 f"{describe_transaction(topic)} Let its producer finish it, or wait for its transaction.timeout.ms."
@@ -39,6 +45,8 @@ def promote_verified(mirror: Mirror, target: MirrorTarget) -> dict[str, str]:
                 f"A producer still writes to the source: the end of partition {moved[0][1]} has moved within"
                 f" {QUIET_S:g} s. Stop the topic's producers, and run the command again."
             )
+        elif unsafe_groups:
+            topic.problem = _describe_unsafe_groups(unsafe_groups, groups[unsafe_groups[0]])
         else:
             _promote(target, topic)
     return groups
@@ -72,6 +80,11 @@ def promote_by_force(target: MirrorTarget, pattern: re.Pattern[str]) -> list[Top
 def describe_transaction(topic: TopicProgress) -> str:
     (_, index), offset = min(topic.open_transactions.items())
     return f"A transaction is open at the source, so partition {index} is copied only up to offset {offset}."
+
+
+def _describe_unsafe_groups(names: Sequence[str], first_report: GroupReport) -> str:
+    others = f" and {len(names) - 1} more" if len(names) > 1 else ""
+    return f"It was not promoted, because group {names[0]!r}{others} could skip records. {first_report.reason}"
 
 
 def _promote(target: MirrorTarget, topic: TopicProgress) -> None:

@@ -1,5 +1,7 @@
 """The checks that stop a topic whose copy would differ from its source, and their remedies."""
 
+import re
+import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -52,10 +54,10 @@ def stop_diverged(topic: TopicProgress, key: TopicPartition, evidence: str) -> N
 
 @dataclass(slots=True)
 class LossPolicy:
-    """Stops a topic whose source has deleted something that was not copied, or only warns if that is accepted."""
+    """Stops a topic whose source has deleted something that was not copied, or only warns if it matches `accepted`."""
 
     warn: Callable[[str], None]
-    is_accepted: bool = False
+    accepted: re.Pattern[str] | None = None
 
     def check_starts(self, topic: TopicProgress, starts: Offsets) -> None:
         if lost := {key: range(at, starts[key]) for key, at in topic.positions.items() if at < starts.get(key, 0)}:
@@ -72,12 +74,11 @@ class LossPolicy:
             )
 
     def _report(self, topic: TopicProgress, loss: str) -> None:
-        if self.is_accepted:
+        if self.accepted is not None and self.accepted.fullmatch(topic.name):
             self.warn(f"Topic {topic.name}: {loss}")
         else:
-            topic.problem = (
-                f"{loss} To continue without them, run the mirror with --accept-loss. {_NEW_COPY.format(topic.name)}"
-            )
+            option = f"--accept-loss-of {shlex.quote(re.escape(topic.name))}"
+            topic.problem = f"{loss} To continue without them, add `{option}`. {_NEW_COPY.format(topic.name)}"
 
 
 def _list_ranges(ranges: dict[TopicPartition, range]) -> str:

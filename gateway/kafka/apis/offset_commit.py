@@ -1,6 +1,7 @@
 """OffsetCommit: durably stores a group's offsets. Source: KIP-211, KIP-320, KIP-345, KIP-848 (topic ids)."""
 
 from sharding.access.interfaces import Operation
+from sharding.api.mirrored_offsets import UNKNOWN_WRITER_CLIENT_ID
 
 from ...wire.messages.offset_commit import (
     OffsetCommitRequest,
@@ -30,6 +31,7 @@ async def handle(request: OffsetCommitRequest, context: RequestContext) -> Offse
                 request.member_id,
                 request.group_instance_id,
                 offsets,
+                is_writer_known=context.client_id != UNKNOWN_WRITER_CLIENT_ID,
             )
     except EXPECTED_ERRORS as error:
         commit_code = context.reject_group(error)

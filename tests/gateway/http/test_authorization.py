@@ -159,7 +159,11 @@ def test_quotas_are_set_lifted_and_removed() -> None:
 
 
 NAMED = {"{topic}": "t", "{group}": "g", "{user}": "u", "{shard}": "1", "{node}": "7"}
-BODIES = {"POST /topics": {"name": "new"}, "PATCH /topics/{topic}": {"partitions": 9}}
+BODIES = {
+    "POST /topics": {"name": "new"},
+    "PATCH /topics/{topic}": {"partitions": 9},
+    "POST /mirrors/offsets": {"group": "g"},
+}
 OPEN_TO_ALL = {name for name, route in index_routes().items() if route.permission == OPEN} | {"GET /cluster"}
 
 # These have other error bodies, and their own tests of authorization.

@@ -61,6 +61,7 @@ class CoordinatorNode:
     def __init__(self, disk: MemoryDisk | None = None, limits: GroupLimits = LIMITS, *, leads: bool = True) -> None:
         self.disk = disk or MemoryDisk()
         self.clock = FakeClock()
+        self.mirror_ids: dict[str, bytes] = {}
         self.shard = Shard(
             1,
             resources=ShardResources.make_unshared(),
@@ -77,6 +78,7 @@ class CoordinatorNode:
             clock=self.clock,
             wall_ms=lambda: WALL_MS,
             new_id=lambda: str(next(_ids)),
+            find_mirror_id=self.mirror_ids.get,
             logger=LOG,
         )
         self.raft.replay()
@@ -570,6 +572,7 @@ async def test_group_whose_slot_is_on_another_node_is_not_coordinated_here() -> 
         clock=node.clock,
         wall_ms=lambda: 0,
         new_id=lambda: "x",
+        find_mirror_id=lambda _name: None,
         logger=LOG,
     )
     other.serve(node.shard, [compute_slot("g")])

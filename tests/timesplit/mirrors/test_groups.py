@@ -1,76 +1,358 @@
-"""Copying the offsets of consumer groups into a node."""
+"""The offsets of consumer groups, between a fake Kafka and nodes in this process."""
 
 import asyncio
+import json
+import re
+import shlex
+from contextlib import contextmanager
 from unittest.mock import patch
 
+import click
 import pytest
 
 from gateway.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from raft.formats import Release
 from tests.support.backup_nodes import backup_nodes
 from tests.support.fake_kafka import FakeKafka
-from timesplit.clients.connection import JOIN_GROUP
+from tests.support.polling import wait_until
+from timesplit.clients.connection import JOIN_GROUP, OFFSET_FETCH
 from timesplit.clients.kafka import Commit, KafkaCluster
-from timesplit.clients.kafka_tunnel import open_kafka
-from timesplit.mirrors.brokers import SourceError, SourceUnavailableError
-from timesplit.mirrors.groups import copy_groups
+from timesplit.clients.listener_selection import Servers
+from timesplit.clients.mirrored_offsets import list_mirrored_groups
+from timesplit.clients.node_client import ClientError
+from timesplit.errors import TimesplitError
+from timesplit.mirrors.brokers import SourceError
+from timesplit.mirrors.groups import GroupCopier, Resolutions
 from timesplit.mirrors.source import Source, load_servers
+from timesplit.mirrors.target_groups import TargetGroups
 
+from .test_mirror import Pair, clusters, events, short_pauses  # noqa: F401 - a fixture
+
+RELEASE_0_3_CLIENT = "timesplit-backup"
 ENDS = {("t", 0): 10}
-# The offset at the source, the offset here, and the expected one.
-GROUPS = {
-    "new": (5, None, 5),
+
+
+async def commit_here(pair, group, offset, client_id="consumer"):
+    def commit():
+        with KafkaCluster(Servers([pair.nodes.addresses[1][0]]), client_id) as target:
+            assert not target.commit(group, [Commit("t", 0, offset, "")])
+
+    await asyncio.to_thread(commit)
+
+
+async def join_here(pair, group):
+    join = JoinGroupRequest(group, 60_000, 60_000, "", "static", "other", [JoinGroupRequestProtocol("p", b"")])
+    response = await pair.nodes.kafka(lambda target: target.connect_to_coordinator(group).call(JOIN_GROUP, join))
+    assert not response.error_code
+
+
+async def read_offsets(pair, *names):
+    """Return the offset of each group in the first partition, or None."""
+    found = {name: await pair.nodes.read_commits(name, "t") for name in names}
+    return {name: commits[0].offset if commits else None for name, commits in found.items()}
+
+
+def get_reasons(pair):
+    return json.loads(pair.result.stdout)["differing_groups"]
+
+
+def get_conflicts(pair):
+    return json.loads(pair.result.stdout)["conflicting_groups"]
+
+
+def find_option(text, name):
+    """Return the words of an option that a message suggests."""
+    return shlex.split(re.search(f"`({name} .+?)`", text)[1])
+
+
+@pytest.mark.parametrize("offset_fetch_version", [7, 9])
+async def test_a_copied_offset_follows_kafka_in_both_directions(tmp_path, offset_fetch_version):
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        kafka.versions[OFFSET_FETCH.key] = offset_fetch_version
+        kafka.commit("denied", "t", 0, 5)
+        kafka.denied.add("denied")
+        kafka.commit("g", "not mirrored", 0, 1)
+        for offset, expected in ((8, 8), (2, 2), (15, 10), (0, 0)):
+            kafka.commit("g", "t", 0, offset, f"note {offset}")
+            assert await pair.once() == {}
+            assert await pair.nodes.read_commits("g", "") == [("t", 0, expected, f"note {offset}")]
+            assert ("g" in get_reasons(pair), get_conflicts(pair)) == (offset != expected, [])
+        assert "ACL" in get_reasons(pair)["denied"]
+
+        del kafka.groups["g"]
+        await pair.once()
+        assert "has expired in Kafka" in get_reasons(pair)["g"]
+        assert await read_offsets(pair, "g") == {"g": 0}
+
+
+async def test_changes_that_were_made_here_stay_through_a_restart_a_restore_and_the_promotion(tmp_path):
+    expected = {"moved": 10, "reset": 0, "deleted": None, "offset deleted": None, "copied": 8}
+    async with clusters(tmp_path, "t", size=3) as (pair, kafka):
+        for name in expected:
+            kafka.commit(name, "t", 0, 8)
+        await pair.once()
+        await commit_here(pair, "moved", 10)
+        await pair.command("groups", "reset", "reset", "--to", "earliest", "--execute")
+        await pair.command("groups", "delete", "deleted")
+        coordinator = pair.nodes.node(1).coordinators.find_coordinator("group", "offset deleted").node_id
+        assert await pair.nodes.node(coordinator).groups.delete_offsets("offset deleted", [("t", 0)]) == [None]
+
+        async def check(offset_in_kafka, *words):
+            kafka.commit("copied", "t", 0, offset_in_kafka)
+            assert await pair.mirror(*words) == {}
+            assert get_conflicts(pair) == []
+            assert await read_offsets(pair, *expected) == expected | {"copied": offset_in_kafka}
+
+        for node_id in (2, 3):
+            await pair.nodes.stop(node_id)
+            await pair.nodes.start(node_id)
+        await check(7, "run", "--once")
+
+        await pair.nodes.backup("t")
+        await pair.nodes.http("DELETE", "/topics/t")
+        client = pair.nodes.client()
+        await asyncio.to_thread(wait_until, lambda: not list_mirrored_groups(client), what="the origins are deleted")
+        await pair.nodes.restore("t", "t")
+        await check(6, "run", "--once")
+        await check(5, "promote")
+
+
+async def test_a_new_copy_of_a_deleted_topic_gets_all_offsets_again(tmp_path):
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        for name in ("moved", "deleted"):
+            kafka.commit(name, "t", 0, 8)
+        await pair.once()
+        await commit_here(pair, "moved", 10)
+        await pair.command("groups", "delete", "deleted")
+        await pair.command("topics", "delete", "t")
+        await pair.once()
+        assert await read_offsets(pair, "moved", "deleted") == {"moved": 8, "deleted": 8}
+
+
+async def test_a_conflict_is_reported_and_stops_the_promotion_only_if_records_would_be_skipped(tmp_path):
+    skipping = ["app (v2)", "deleted", "has members", "started on both sides"]
+    async with clusters(tmp_path, "t", "other") as (pair, kafka):
+        for name in ("app (v2)", "deleted", "has members", "repeats"):
+            kafka.commit(name, "t", 0, 5)
+        await pair.once()
+        for name, offset in (("app (v2)", 9), ("started on both sides", 9), ("repeats", 1)):
+            await commit_here(pair, name, offset)
+        await pair.command("groups", "delete", "deleted")
+        await join_here(pair, "has members")
+        for name in (*skipping, "repeats"):
+            kafka.commit(name, "t", 0, 2)
+        before = await read_offsets(pair, *skipping, "repeats")
+
+        async with pair.follow() as follower:
+            await pair.nodes.until(lambda: len(follower.warnings) == 5)
+        problems = await pair.mirror("promote")
+        assert (list(problems), pair.rows["other"]["state"]) == (["t"], "promoted")
+        assert "skip offsets 2 to 8" in problems["t"]
+        assert get_conflicts(pair) == sorted([*skipping, "repeats"])
+        assert await read_offsets(pair, *before) == before
+
+        reasons = get_reasons(pair)
+        await pair.once(*find_option(reasons["app (v2)"], "--copy-offsets-of"))
+        await pair.once(*find_option(reasons["deleted"], "--keep-offsets-of"))
+        await pair.once(*find_option(reasons["has members"], "--keep-offsets-of"))
+        kafka.commit("app (v2)", "t", 0, 3)
+        assert "started on both sides" in (await pair.mirror("promote"))["t"]
+        assert await pair.mirror("promote", "--keep-offsets-of", "started.*") == {}
+        assert get_conflicts(pair) == ["repeats"]
+        assert await read_offsets(pair, *before) == before | {"app (v2)": 3}
+
+
+async def test_a_deleted_group_gets_no_offset_in_a_further_topic(tmp_path):
+    async with clusters(tmp_path, "t", "u") as (pair, kafka):
+        kafka.commit("g", "t", 0, 5)
+        await pair.once()
+        await pair.command("groups", "delete", "g")
+        kafka.commit("g", "u", 0, 5)
+        await pair.once()
+        assert (get_conflicts(pair), await pair.nodes.read_commits("g", "")) == (["g"], [])
+        await pair.once("--copy-offsets-of", "g")
+        assert await pair.nodes.read_commits("g", "") == [("t", 0, 5, ""), ("u", 0, 5, "")]
+
+
+async def test_offsets_are_shown_and_changed_only_with_the_acls_of_their_group_and_topic(tmp_path):
+    rules = [("group", "g", "read"), ("topic", "t", "read"), ("topic", "t", "alter"), ("topic", "readonly", "read")]
+    acls = [{"principal": "User:*", "resource_type": kind, "name": name, "operation": one} for kind, name, one in rules]
+    admin = {"principal": "User:admin", "resource_type": "cluster", "name": "kafka-cluster", "operation": "all"}
+    async with clusters(tmp_path, "t", "readonly", "hidden") as (pair, kafka):
+        for group in ("g", "secret"):
+            for name in kafka.topics:
+                kafka.commit(group, name, 0, 5)
+        await pair.once()
+        await pair.nodes.http("POST", "/acls", {"acls": [*acls, admin], "force": True})
+        assert await pair.nodes.http("GET", "/mirrors/groups") == {"groups": ["g"]}
+        shown = (await pair.nodes.http("POST", "/mirrors/offsets", {"group": "g"}))["offsets"]
+        assert [row["topic"] for row in shown] == ["readonly", "t"]
+        denied, allowed = ({"expected": row, "origin": {"writer": "local"}, "offset": 1} for row in shown)
+        for body in ({"group": "secret"}, {"group": "g", "changes": [denied]}):
+            with pytest.raises(ClientError, match="AUTHORIZATION_FAILED"):
+                await pair.nodes.http("POST", "/mirrors/offsets", body)
+        assert (await pair.nodes.http("POST", "/mirrors/offsets", {"group": "g", "changes": [allowed]}))["is_applied"]
+
+
+async def test_contradictory_or_useless_options_are_rejected(tmp_path):
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        kafka.commit("g", "t", 0, 5)
+        for words in (
+            ("run", "--keep-offsets-of", "g"),
+            ("run", "--once", "--accept-loss", "--accept-loss-of", "t"),
+            ("promote", "--force", "--copy-offsets-of", "g"),
+            ("promote", "--accept-loss-of", "("),
+        ):
+            with pytest.raises(click.UsageError):
+                await pair.mirror(*words)
+        with pytest.raises(TimesplitError, match="matches both"):
+            await pair.once("--keep-offsets-of", ".*", "--copy-offsets-of", "g")
+
+
+# The offset in Kafka, the one that release 0.3 left here, and the expected one.
+OLD_OFFSETS = {
     "advanced": (5, 3, 5),
     "beyond the copy": (15, 3, 10),
     "moved here": (5, 8, 8),
     "active and rewound": (5, 8, 5),
     "active with a faster mirror": (15, 12, 12),
     "has members here": (5, 3, 3),
-    "denied": (5, 3, 3),
 }
 
 
-def check_groups(kafka: FakeKafka, source: Source, target: KafkaCluster) -> None:
-    for name, (theirs, ours, _) in GROUPS.items():
-        kafka.commit(name, "t", 0, theirs, "note")
-        kafka.commit(name, "not mirrored", 0, 1)
-        assert ours is None or not target.commit(name, [Commit("t", 0, ours, "")])
-    kafka.active_groups, kafka.denied = {name for name in GROUPS if "active" in name}, {"denied"}
-    protocols = [JoinGroupRequestProtocol("p", b"")]
-    join = JoinGroupRequest("has members here", 60_000, 60_000, "", "static", "other", protocols)
-    assert not target.connect_to_coordinator(join.group_id).call(JOIN_GROUP, join).error_code
+@pytest.mark.parametrize("data_format", [9, 10])
+async def test_offsets_of_release_0_3_follow_its_rule_until_either_side_writes_them(tmp_path, data_format):
+    with FakeKafka(brokers=2) as kafka:
+        kafka.create("t")
+        kafka.append("t", 0, events(range(10)))
+        async with backup_nodes(tmp_path, release=Release(lowest=3, highest=data_format)) as nodes:
+            pair = Pair(kafka, nodes)
+            await pair.once()
+            for name, (theirs, ours, _) in OLD_OFFSETS.items():
+                kafka.commit(name, "t", 0, theirs)
+                await commit_here(pair, name, ours, RELEASE_0_3_CLIENT)
+            kafka.active_groups = {name for name in OLD_OFFSETS if "active" in name}
+            await join_here(pair, "has members here")
+            # This group has gone on committing here since before the upgrade.
+            kafka.commit("still working", "t", 0, 5)
+            await commit_here(pair, "still working", 7, RELEASE_0_3_CLIENT)
+            await commit_here(pair, "still working", 9)
 
-    copied = dict[str, object]()
-    reasons = copy_groups(source, target, ENDS, copied)
-    for name, (theirs, ours, expected) in GROUPS.items():
-        assert target.fetch_commits(name) == [Commit("t", 0, expected, "" if expected == ours else "note")]
-        assert (name in reasons) == (expected != theirs)
-    assert "members" in reasons["has members here"]
-    assert "ACL" in reasons["denied"]
-    with patch.object(target, "fetch_commits", wraps=target.fetch_commits) as fetch:
-        assert copy_groups(source, target, ENDS, copied) == reasons
-    assert {one.args[0] for one in fetch.call_args_list} == reasons.keys() - {"denied"}
+            await pair.once()
+            assert await read_offsets(pair, *OLD_OFFSETS) == {name: row[2] for name, row in OLD_OFFSETS.items()}
+            assert "members" in get_reasons(pair)["has members here"]
 
-    kafka.commit("new", "t", 0, 6)
-    kafka.down.add(1 - kafka.find_coordinator("new"))
-    with pytest.raises(SourceUnavailableError):
-        copy_groups(source, target, ENDS, copied)
-    assert target.fetch_commits("new") == [Commit("t", 0, 6, "")]
+            kafka.commit("advanced", "t", 0, 1)
+            await commit_here(pair, "moved here", 0)
+            assert await pair.mirror("promote") == {}
+            expected = {"advanced": 1, "moved here": 0} if data_format == 10 else {"advanced": 5, "moved here": 5}
+            assert await read_offsets(pair, *expected, "still working") == expected | {"still working": 9}
 
 
-@pytest.mark.real_time
-async def test_offsets_follow_the_source_unless_the_group_has_moved(tmp_path):
+async def test_a_mirror_of_release_0_3_beside_a_new_one_causes_no_conflict(tmp_path):
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        kafka.commit("g", "t", 0, 3)
+        await pair.once()
+        await commit_here(pair, "g", 4, RELEASE_0_3_CLIENT)
+        kafka.commit("g", "t", 0, 5)
+        await pair.once()
+        assert (get_reasons(pair), await read_offsets(pair, "g")) == ({}, {"g": 5})
+
+
+async def test_a_new_process_reports_every_commit_in_kafka_since_the_promotion(tmp_path):
+    names = ("idle", "lower than here", "as here", "rewound")
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        for name in names:
+            kafka.commit(name, "t", 0, 5)
+        await pair.once()
+        await pair.mirror("promote")
+        for name in (*names, "new"):
+            await commit_here(pair, name, 9)
+        late = {"lower than here": 6, "as here": 9, "rewound": 2, "new": 1}
+        for name, offset in late.items():
+            kafka.commit(name, "t", 0, offset)
+        await pair.once()
+        assert get_reasons(pair).keys() == late.keys()
+        await pair.once(*find_option(get_reasons(pair)["rewound"], "--keep-offsets-of"))
+        await pair.once()
+        assert get_reasons(pair).keys() == late.keys() - {"rewound"}
+        assert set((await read_offsets(pair, *late)).values()) == {9}
+
+
+@pytest.mark.parametrize("rival", ["client", "second mirror"])
+async def test_a_write_between_the_read_and_the_copy_is_not_overwritten(tmp_path, rival):
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        kafka.commit("g", "t", 0, 5)
+        await pair.once()
+        kafka.commit("g", "t", 0, 8)
+        change, loop = TargetGroups.change, asyncio.get_running_loop()
+        rivals = [rival]
+
+        async def interfere():
+            if rivals.pop() == "client":
+                await commit_here(pair, "g", 2)
+            else:
+                kafka.commit("g", "t", 0, 2)
+                await asyncio.to_thread(copy_once, pair)
+
+        def change_late(self, group, changes):
+            if rivals:
+                asyncio.run_coroutine_threadsafe(interfere(), loop).result()
+            return change(self, group, changes)
+
+        with patch.object(TargetGroups, "change", change_late):
+            await pair.once()
+        assert await read_offsets(pair, "g") == {"g": 2}
+
+
+def copy_once(pair):
+    with open_copier(pair) as copier:
+        return copier.copy(ENDS, (), is_complete=True)
+
+
+@contextmanager
+def open_copier(pair):
+    with (
+        Source(load_servers(pair.kafka.address, None)) as source,
+        KafkaCluster(Servers([pair.nodes.addresses[1][0]])) as target,
+    ):
+        yield GroupCopier(source, TargetGroups(pair.nodes.client(), target), Resolutions())
+
+
+async def test_unchanged_groups_cost_no_request_and_an_unavailable_coordinator_delays_only_its_own(tmp_path):
     def check():
-        with (
-            FakeKafka(2) as kafka,
-            Source(load_servers(kafka.address, None)) as source,
-            open_kafka(nodes.client(), cluster) as target,
-        ):
-            check_groups(kafka, source, target)
+        with open_copier(pair) as copier:
+            assert not copier.copy(ENDS, (), is_complete=True).outages
+            kafka.commit("changed", "t", 0, 6)
+            with patch.object(TargetGroups, "read", autospec=True, side_effect=TargetGroups.read) as read:
+                copier.copy(ENDS, (), is_complete=False)
+            assert [call.args[1] for call in read.call_args_list] == ["changed"]
+            kafka.commit("changed", "t", 0, 7)
+            kafka.down.add(1 - kafka.find_coordinator("changed"))
+            assert copier.copy(ENDS, (), is_complete=False).outages
 
-    async with backup_nodes(tmp_path) as nodes:
-        await nodes.http("POST", "/topics", {"name": "t"})
-        cluster = await nodes.http("GET", "/cluster")
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        await pair.once()
+        for name in ("changed", "", "a/b", ".."):
+            kafka.commit(name, "t", 0, 5)
         await asyncio.to_thread(check)
+        assert await read_offsets(pair, "changed", "", "a/b", "..") == {"changed": 7, "": 5, "a/b": 5, "..": 5}
+
+
+async def test_losses_are_accepted_only_in_the_matching_topics(tmp_path):
+    async with clusters(tmp_path, "t", "app.1-repartition") as (pair, kafka):
+        await pair.once()
+        for name in kafka.topics:
+            kafka.append(name, 0, events(range(5)))
+            kafka.delete_records(name, 0, 12)
+        problems = await pair.mirror("promote")
+        assert problems.keys() == kafka.topics.keys()
+        option = find_option(problems["app.1-repartition"], "--accept-loss-of")
+        assert list(await pair.mirror("promote", *option)) == ["t"]
+        assert "offsets 10 to 11" in pair.result.stderr
+        assert pair.rows["app.1-repartition"]["state"] == "promoted"
+        assert await pair.once("--accept-loss-of", "t") == {}
+        await pair.assert_equal(*kafka.topics)
 
 
 @pytest.mark.real_time

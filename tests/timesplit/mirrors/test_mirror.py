@@ -21,7 +21,7 @@ from timesplit.clients.failover import FailoverClient
 from timesplit.clients.node_address import NodeTarget
 from timesplit.clients.node_client import RetriableError
 from timesplit.errors import TimesplitError
-from timesplit.mirrors.mirror import Mirror
+from timesplit.mirrors.mirror import Mirror, MirrorOptions
 from timesplit.mirrors.source import load_servers
 from timesplit.mirrors.target import MirrorTarget
 
@@ -104,7 +104,10 @@ class Pair:
         def run():
             servers = load_servers(self.kafka.address, None)
             client = FailoverClient(NodeTarget(self.nodes.addresses[node_id][1]))
-            with suppress(InterruptedError), Mirror(servers, client, re.compile(".*"), follower) as mirror:
+            with (
+                suppress(InterruptedError),
+                Mirror(servers, client, MirrorOptions(re.compile(".*")), follower) as mirror,
+            ):
                 mirror.follow()
 
         follower = Follower()
