@@ -11,8 +11,9 @@ from .server_process import NodeProcess
 
 LAST_RELEASE = "3e371eb8"
 LAST_FORMAT = 9
+# Earlier releases, for tests of what they did differently from all later ones.
 FORMAT_7_RELEASE = "f4496ee8"
-"""An earlier release, for tests of what it did differently from all later ones."""
+FORMAT_8_RELEASE = "67c5adb5"
 ROOT = Path(__file__).parents[2]
 EXPORTS = ROOT / ".make" / "releases"
 PACKAGES = ("timesplit", "gateway", "cep", "sharding", "raft", "store", "oscompat")

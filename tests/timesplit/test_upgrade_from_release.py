@@ -1,8 +1,11 @@
 """A running cluster of the last release is upgraded node by node, with the real program of that release."""
 
 import json
+import os
 import shutil
 import ssl
+import subprocess
+import sys
 from pathlib import Path
 
 import httpx
@@ -15,6 +18,7 @@ from store.model.events import Record
 from tests.sharding.mirrors.test_service import make_load
 from tests.support import traced_node
 from tests.support.disk_bytes import files_with
+from tests.support.fake_kafka import FakeKafka
 from tests.support.last_release import FORMAT_7_RELEASE, LAST_FORMAT, ROOT, export_last_release, use_source
 from tests.support.polling import wait_until
 from tests.support.rpcs import list_declarations
@@ -36,7 +40,8 @@ UNUSED_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # httpx would load all CA 
 NOT_PROVOKED = {
     *("FETCH_ENTRY", "FETCH_BATCHES", "LIST_PACKS", "FETCH_PACK", "SEAL_SPLIT", "READ_CHUNK", "CANCEL_READ"),
     *("SEARCH_UPLOADED_RUNS", "DROP_CACHED_OBJECTS", "FETCH_METRICS", "RESEND_FLUSH", "ELECT_PREFERRED"),
-    *("ABORT_TRANSACTION", "DEMAND_TICKS", "FIND_OLDEST_SQL", "READ_VIEW_STATUS", "LOAD_MIRRORS", "READ_DELAYS"),
+    *("ABORT_TRANSACTION", "DEMAND_TICKS", "FIND_OLDEST_SQL", "READ_VIEW_STATUS", "READ_DELAYS"),
+    *("CHANGE_MIRRORED_OFFSETS", "LIST_MIRRORED_GROUPS"),
     *("DROP_CACHED_SCHEMAS", "READ_TICK_COPY", "SCAN_PARTITION", "FETCH_RESTRICTIONS"),
     *("FETCH_ROSTER", "FORWARD_HTTP", "MARK_BODY_PARTS", "TAKE_BODY_PART", "PURGE_DELETED_TOPICS"),
 }
@@ -118,15 +123,14 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
                 assert {*map(reported_format, nodes.values())} == {LAST_FORMAT}
             erased = [stream.erase(nodes[1], 3)]
             stream.check()
-            kafka_topic = {"cluster_id": "kafka", "topic_id": "id", "first_offsets": [5], "settings": {}}
-            assert "data format" in call(nodes[1], "PUT", "topics/mirrored/mirror", kafka_topic).text
+            assert "data format" in call(nodes[1], "POST", "mirrors/offsets", {"group": "g"}).text
 
             restart(cluster, 3, ROOT)
             wait_until(
                 lambda: {*map(persisted_format, nodes.values())} == {CURRENT_RELEASE.highest},
                 what="the new format is in use",
             )
-            use_mirror(nodes[3], kafka_topic)
+            assert fetch(nodes[3], "GET", "mirrors/groups") == {"groups": []}
             stream.add_split(nodes[3])
             wait_until(
                 lambda: read_numbers(nodes[3], "copied") == read_numbers(nodes[3], "s"), what="the materialized view"
@@ -172,6 +176,7 @@ def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
             use_fields(old, new, f"{name}-fields")
             use_warnings(old, new, f"{name}-warnings")
             use_coordinators(first, second, name)
+            use_mirror(first, second, f"{name}-mirrored")
             # The edge runs the release that the node with the topic does not.
             edge = NodeProcess(tmp_path / f"edge-{name}")
             use_source(edge, ROOT if first is old else released)
@@ -193,11 +198,14 @@ def fetch(node, method, path, body=None, **query):
     return response.json()
 
 
-def use_mirror(node, kafka_topic):
-    target = MirrorTarget(RetryingClient(NodeTarget(node.http)))
-    load = make_load(target.follow("mirrored", **kafka_topic).topic_id, 0, 5, 7, [Record(6, START_MS, None, b"{}")])
-    wait_until(lambda: target.load([load])[0].end_offset == 7, what="the mirror's load")
-    assert "is a mirror" in call(node, "POST", "topics/mirrored/records", {"records": [{"value": 1}]}).text
+def use_mirror(first, second, topic):
+    """Load a mirror through both nodes, one of which passes the load to the other."""
+    for node, offset in ((first, 5), (second, 7)):
+        target = MirrorTarget(RetryingClient(NodeTarget(node.http)))
+        topic_id = target.follow(topic, "kafka", "id", [5], {}).topic_id
+        load = make_load(topic_id, 0, offset, offset + 2, [Record(offset + 1, START_MS, None, b"{}")])
+        wait_until(lambda target=target, load=load: target.load([load])[0].end_offset == load.end_offset)
+        assert "is a mirror" in call(node, "POST", f"topics/{topic}/records", {"records": [{"value": 1}]}).text
 
 
 def create_stream(node, name, replicas, **attributes):
@@ -295,10 +303,10 @@ def use_warnings(old, new, prefix):
             if not partition:
                 fetch(new, "POST", f"topics/{topic}/splits/seal")
         text = f'SELECT sum(n) AS n, sum(rare) AS rare FROM "{topic}"'
-        for node, flags in ((old, [None] * 3), (new, [True, False, True])):
+        for node in (old, new):
             warnings = fetch(node, "GET", "sql", q=text)["meta"]["warnings"]
             found = sorted((one["problem"], one.get("affects_result")) for one in warnings)
-            assert found == [*zip(("mistyped", "sparse", "unreadable"), flags, strict=True)], topic
+            assert found == [("mistyped", True), ("sparse", False), ("unreadable", True)], topic
             assert [one["count"] for one in warnings if one["problem"] != "sparse"] == [2, 2], topic
         assert "UNRELIABLE_RESULT" in call(new, "GET", "sql", q=text, strict="true").text
 
@@ -357,7 +365,6 @@ def test_the_last_release_runs_a_view_in_the_dialect_postgresql_and_reads_a_new_
         fetch(first, "PUT", "users/al", {"password": "e=mc²"})
         for name, query in queries.items():
             text = f"CREATE MATERIALIZED VIEW {name} WITH (delay.ms = 0) AS {comment} {query}"
-            assert "data format" in call(first, "POST", "sql", {"q": text.format("CET")}).text
             fetch(first, "POST", "sql", {"q": text.format("UTC")})
         restart(cluster, 1, released)
         insert(first, "s", [*range(10), 10**8])
@@ -365,6 +372,43 @@ def test_the_last_release_runs_a_view_in_the_dialect_postgresql_and_reads_a_new_
             wait_until(lambda name=name: read_numbers(first, name), what=name)
             assert read_numbers(first, name)[: len(expected)] == expected
         assert '"al"' in call(second, "GET", "users").text
+
+
+def test_a_mirror_of_the_last_release_continues_and_its_offsets_get_origins(tmp_path):
+    """The old command runs against the old, the mixed and the new cluster, and the new one against the last two."""
+    released = export_last_release()
+    with FakeKafka() as kafka, ProcessCluster(tmp_path, count=1) as cluster:
+        first, second = cluster.nodes[1], cluster.add(2)
+        for node in (first, second):
+            use_source(node, released)
+            node.start()
+        wait_until(lambda: reported_format(first) == LAST_FORMAT, what="the old format is in use")
+        kafka.create("t")
+        kafka.append("t", 0, [(START_MS, None, b"{}")] * 100)
+
+        def run(source, *words):
+            environment = os.environ | {"PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
+            command = [sys.executable, "-m", "timesplit", *words, "--http", first.http]
+            subprocess.run(command, cwd=source, env=environment, check=True, timeout=120)
+
+        def copy_offset(source, offset, verb=("run", "--once")):
+            """Let a mirror see this offset in Kafka, and return the offsets here."""
+            kafka.commit("follows", "t", 0, offset)
+            run(source, "mirror", *verb, kafka.address, "--topics", "t")
+            return [fetch(first, "GET", f"groups/{name}")["offsets"][0]["committed"] for name in ("follows", "moved")]
+
+        kafka.commit("moved", "t", 0, 50)
+        assert copy_offset(released, 10) == [10, 50]
+        fetch(first, "POST", "groups/moved/offsets", {"offset": 60})
+        restart(cluster, 1, ROOT)
+        assert copy_offset(released, 20) == [20, 60]
+        assert copy_offset(ROOT, 30) == copy_offset(ROOT, 5) == [30, 60]
+        restart(cluster, 2, ROOT)
+        wait_until(lambda: reported_format(first) == CURRENT_RELEASE.highest, what="the new format is in use")
+        assert copy_offset(released, 40) == [40, 60]
+        run(ROOT, "groups", "reset", "moved", "--to", "earliest", "--execute")
+        assert copy_offset(ROOT, 45) == [45, 0]
+        assert copy_offset(ROOT, 5, ["promote"]) == [5, 0]
 
 
 def test_an_aged_directory_of_format_7_shrinks_after_the_upgrade(tmp_path):

@@ -15,7 +15,7 @@ from cep.runtime import runner as shell
 from cep.runtime.runner import get_merge_outputs
 from cep.runtime.verify import fetch_published_range, verify_outputs
 from tests.cep.apps.rates import make_app
-from tests.support.last_release import LAST_RELEASE, ROOT, export_last_release
+from tests.support.last_release import FORMAT_8_RELEASE, ROOT, export_last_release
 from tests.support.polling import until_true
 from timesplit.cli import program
 
@@ -89,10 +89,10 @@ async def test_a_late_update_applies_unless_its_key_has_a_newer_one(make_topics,
 
 
 @pytest.mark.system
-async def test_an_app_of_the_last_release_keeps_its_rows_and_can_be_rolled_back(make_topics, tmp_path):
+async def test_an_app_of_release_0_2_keeps_its_rows_and_can_be_rolled_back(make_topics, tmp_path):
     one = make_topics("released")
     release = {
-        "PYTHONPATH": f"{export_last_release(LAST_RELEASE)}:{ROOT}",
+        "PYTHONPATH": f"{export_last_release(FORMAT_8_RELEASE)}:{ROOT}",
         "PYTHONSAFEPATH": "1",
         "TIMESPLIT_PURE": "1",
     }

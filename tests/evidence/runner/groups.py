@@ -77,7 +77,7 @@ EVIDENCE = (
         "other-clients",
         "Old clients, and clients in Go, Rust and JavaScript",
         "programs/test_old_clients.py programs/test_registry_clients.py programs/test_secure_programs.py"
-        " programs/test_transactional_clients.py",
+        " programs/test_removed_records.py programs/test_transactional_clients.py",
         "kafka old_clients",
     ),
     Group(
@@ -133,9 +133,16 @@ EVIDENCE = (
     ),
     Group(
         "mirror-kills",
-        "Kills of brokers, nodes and mirrors during a move from Apache Kafka",
-        "evidence/test_killed_mirror.py",
+        "Moves from Apache Kafka with kills, unreliable fetches and offset resets",
+        "evidence/test_killed_mirror.py evidence/test_migration_guide.py",
         "kafka",
+        is_serial=True,
+    ),
+    Group(
+        "mirror-sources",
+        "Mirrors of Kafka 2.8 and 4 with gaps, empty fetch responses, quotas and short SASL sessions",
+        "evidence/test_mirror_sources.py",
+        "kafka old_kafka",
         is_serial=True,
     ),
     Group("soak", "Three aged nodes under load and leader kills", "evidence/test_soak.py", is_serial=True),
