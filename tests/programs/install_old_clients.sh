@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Kafka clients of other versions, for test_old_clients.py, test_transactional_clients.py and test_secure_programs.py. What cannot be had here is named; its test fails, the others run.
+# Kafka clients of other versions, for test_old_clients.py, test_removed_records.py, test_transactional_clients.py and test_secure_programs.py. What cannot be had here is named; its test fails, the others run.
 set -euo pipefail
 cd "$(dirname "$0")/old_clients"
 missing=()

@@ -365,8 +365,8 @@ class FetchOperation:
         """Return None if the result can be sent as it is."""
         if not result.may_have_empty_batches or self._context.client_id in STORED_FORM_CLIENTS:
             return None
-        offset = entry.cached.offset
-        is_stepping_through_gap = offset in entry.cached.hidden_gap[1:]
+        offset, hidden_gap = entry.cached.offset, entry.cached.hidden_gap
+        is_stepping_through_gap = offset == hidden_gap.start + 1 and offset in hidden_gap
         needs_marker = self._codec.version >= MARKERS_FROM or is_stepping_through_gap
         return GapFilter(offset, limit, result, is_committed_only=self._is_committed_only, needs_marker=needs_marker)
 
