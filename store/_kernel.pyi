@@ -25,6 +25,9 @@ def scan(
 # An invalid batch gets no rows, and its record count is set to 0.
 def scan_batches(payload: Buffer, headers: Int64Array, count: int, rows: Int64Array, room: int, /) -> None: ...
 
+# Return the rows of `BatchList`, as int64, for the spans [starts[i], ends[i]) of `data`.
+def list_batches(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> bytearray: ...
+
 # Locate the headers in records' header sections, or return None if one is invalid. The result is int64[4, headers]: the
 # start and end of each name and value. Section i has the headers [edges[i], edges[i + 1]).
 def scan_headers(data: Buffer, starts: Int64Array, ends: Int64Array, edges: Int64Array, /) -> bytearray | None: ...

@@ -1,5 +1,5 @@
 /* Computes the CRC-32 of each row's key, value and headers, whose Python twins are in `store/runs/format.py`, and the
- * CRC-32C of small batches. */
+ * CRC-32C of batches. */
 #include "kernel.h"
 
 #if defined(__x86_64__) && defined(__GNUC__)
@@ -86,7 +86,26 @@ CARRYLESS static uint32_t extend_by_folding(uint32_t crc, Cursor from) {
     return reduce(fold_tail(rest, by_128, from.end, (int)(from.end - from.at)), by_128);
 }
 
+/* Consume all whole blocks of 64 bytes, at least one, as `extend_by_folding` does but with the constants of CRC-32C.
+ * Each CRC instruction waits for the one before it, so this is about three times as fast for long input. */
+__attribute__((target("pclmul,sse4.2"))) static uint32_t fold_crc32c_blocks(uint32_t crc, Cursor *from) {
+    const __m128i by_512 = _mm_set_epi64x(0x09E4ADDF8, 0x0740EEF02), by_128 = _mm_set_epi64x(0x14CD00BD6, 0x0F20C0DFE);
+    const uint8_t *at = from->at;
+    __m128i first = _mm_xor_si128(load(at), _mm_cvtsi32_si128((int)crc));
+    __m128i lanes[4] = {first, load(at + 16), load(at + 32), load(at + 48)};
+    for (at += 64; from->end - at >= 64; at += 64)
+        for (int i = 0; i < 4; i++) lanes[i] = fold(lanes[i], by_512, load(at + 16 * i));
+    from->at = at;
+    __m128i rest = lanes[0];
+    for (int i = 1; i < 4; i++) rest = fold(rest, by_128, lanes[i]);
+    uint64_t low = _mm_crc32_u64(0, (uint64_t)_mm_extract_epi64(rest, 0));
+    return (uint32_t)_mm_crc32_u64(low, (uint64_t)_mm_extract_epi64(rest, 1));
+}
+
+enum { FOLDED_CRC32C_BYTES_MIN = 256 };
+
 __attribute__((target("sse4.2"))) static uint32_t extend_crc32c_in_hardware(uint32_t crc, Cursor from) {
+    if (from.end - from.at >= FOLDED_CRC32C_BYTES_MIN) crc = fold_crc32c_blocks(crc, &from);
     for (uint64_t word; from.end - from.at >= 8; from.at += 8) {
         memcpy(&word, from.at, 8);
         crc = (uint32_t)_mm_crc32_u64(crc, word);

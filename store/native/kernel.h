@@ -12,6 +12,7 @@
 #pragma GCC visibility push(hidden)
 PyObject *kernel_scan(PyObject *module, PyObject *args);
 PyObject *kernel_scan_batches(PyObject *module, PyObject *args);
+PyObject *kernel_list_batches(PyObject *module, PyObject *args);
 PyObject *kernel_scan_headers(PyObject *module, PyObject *args);
 PyObject *kernel_check_header(PyObject *module, PyObject *batch);
 PyObject *kernel_check_batch(PyObject *module, PyObject *const *args, Py_ssize_t count);

@@ -2,6 +2,7 @@
  *
  *     scan       locate the records of a batch, or only validate them           store/records/batches.py
  *     scan_batches   locate the records of many batches in one buffer           store/records/batches.py
+ *     list_batches   check the CRCs of many batches, and list their headers     store/records/batch_lists.py
  *     scan_headers   locate the names and values of many records' headers       store/records/headers.py
  *     encode     encode records for a batch, with pre-encoded headers           store/records/batches.py
  *     pick_records   copy parts of some records of a batch                      store/records/picker.py
@@ -52,6 +53,7 @@
 static PyMethodDef FUNCTIONS[] = {
     {"scan", kernel_scan, METH_VARARGS, NULL},
     {"scan_batches", kernel_scan_batches, METH_VARARGS, NULL},
+    {"list_batches", kernel_list_batches, METH_VARARGS, NULL},
     {"scan_plain", kernel_scan_plain, METH_O, NULL},
     {"scan_headers", kernel_scan_headers, METH_VARARGS, NULL},
     {"check_header", kernel_check_header, METH_O, NULL},

@@ -1,5 +1,5 @@
-/* Validates, encodes and retimes the records of a Kafka batch. The Python twins are `store/records/batches.py` and
- * `store/records/retiming.py`. */
+/* Validates, encodes and retimes the records of a Kafka batch. The Python twins are `store/records/batches.py`,
+ * `store/records/batch_lists.py` and `store/records/retiming.py`. */
 #include "kernel.h"
 
 /* The fields of a record, as in `RecordPositions`. Ranges are [start, end) in the payload, or -1 and -1 for null. */
@@ -65,6 +65,15 @@ typedef struct {
     size_t bytes, room;
 } Output;
 
+/* Make room for `needed` bytes in total. Return false if memory runs out. */
+static inline bool reserve_output(Output *to, size_t needed) {
+    if (needed <= to->room) return true;
+    uint8_t *larger = PyMem_Realloc(to->start, 2 * needed);
+    if (!larger) return false;
+    to->start = larger, to->room = 2 * needed;
+    return true;
+}
+
 static inline uint8_t *write_varint(uint8_t *to, int64_t value) {
     uint64_t zigzag = (uint64_t)value << 1 ^ (value < 0 ? UINT64_MAX : 0);
     for (; zigzag > 0x7F; zigzag >>= 7) *to++ = (uint8_t)(zigzag | 0x80);
@@ -99,12 +108,7 @@ static bool write_record(Output *to, int64_t offset_delta, int64_t timestamp_del
     /* Attributes: one byte, which is 0. */
     int64_t length = 1 + varint_bytes(timestamp_delta) + varint_bytes(offset_delta) + piece_bytes(key.bytes) +
                      piece_bytes(value.bytes) + headers.bytes;
-    size_t needed = to->bytes + (size_t)(varint_bytes(length) + length);
-    if (needed > to->room) {
-        uint8_t *larger = PyMem_Realloc(to->start, 2 * needed);
-        if (!larger) return false;
-        to->start = larger, to->room = 2 * needed;
-    }
+    if (!reserve_output(to, to->bytes + (size_t)(varint_bytes(length) + length))) return false;
     uint8_t *at = write_varint(to->start + to->bytes, length);
     *at++ = 0;
     at = write_varint(write_varint(at, timestamp_delta), offset_delta);
@@ -333,6 +337,55 @@ PyObject *kernel_scan_plain(PyObject *module, PyObject *batches) {
     if (rows && read_plain_batches(all, (int64_t *)PyByteArray_AsString(rows), count) != count) Py_CLEAR(rows);
     PyBuffer_Release(&view);
     return rows || PyErr_Occurred() ? rows : Py_NewRef(Py_None);
+}
+
+/* A row of `list_batches` is a header, followed by the batch's position in the buffer and the number of its span. */
+enum { LISTED_POSITION = HEADER_FIELDS, LISTED_SPAN, LISTED_FIELDS };
+enum { HEADER_BYTES = 61 };
+
+/* Read the header of a complete batch, and move to the batch's end. */
+static bool skip_batch(Cursor *from, int64_t header[HEADER_FIELDS]) {
+    const uint8_t *start = from->at;
+    if (!read_header(from, header) || header[MAGIC] != 2) return false;
+    if (header[LENGTH] < HEADER_BYTES || header[LENGTH] > from->end - start) return false;
+    from->at = start + header[LENGTH];
+    return true;
+}
+
+/* Append a row for each batch of a span, up to the first damaged one. Return false if memory runs out. */
+static bool list_span(Output *to, Cursor from, const uint8_t *data, Py_ssize_t span) {
+    int64_t row[LISTED_FIELDS];
+    for (const uint8_t *start = from.at; skip_batch(&from, row); start = from.at) {
+        if (row[CRC] != compute_crc32c(start + CRC_FROM, from.at)) break;
+        row[LISTED_POSITION] = start - data;
+        row[LISTED_SPAN] = span;
+        if (!reserve_output(to, to->bytes + sizeof row)) return false;
+        memcpy(to->start + to->bytes, row, sizeof row);
+        to->bytes += sizeof row;
+    }
+    return true;
+}
+
+PyObject *kernel_list_batches(PyObject *module, PyObject *args) {
+    PyObject *parts[3], *rows = NULL;
+    Spans spans = {0};
+    Output listed = {0};
+    (void)module;
+    if (!PyArg_ParseTuple(args, "OOO:list_batches", &parts[0], &parts[1], &parts[2])) return NULL;
+    Py_ssize_t count = PyObject_Size(parts[1]);
+    if (count >= 0 && get_spans(parts, count, &spans)) {
+        Cursor piece;
+        for (Py_ssize_t span = 0; span < count && find_piece(&spans, span, &piece); span++) {
+            if (!list_span(&listed, piece, spans.data.buf, span)) {
+                PyErr_NoMemory();
+                break;
+            }
+        }
+    }
+    if (!PyErr_Occurred()) rows = PyByteArray_FromStringAndSize((const char *)listed.start, (Py_ssize_t)listed.bytes);
+    PyMem_Free(listed.start);
+    release_spans(&spans);
+    return rows;
 }
 
 /* Get an item of a list. These functions return false with an exception set on failure. */

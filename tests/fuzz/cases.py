@@ -21,6 +21,7 @@ from store.model.segment_sums import sum_segments
 from store.records import batches
 from store.records.retiming import PRODUCED_HEADER, retime_batch
 from store.runs.parquet_pages import list_pages
+from tests.fuzz.batch_lists import listing_differences
 from tests.fuzz.binary_values import binary_differences
 from tests.fuzz.dictionary_pages import dictionary_differences
 from tests.fuzz.fetches import fetch_differences
@@ -118,6 +119,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
     yield from mask_differences(rng, compiled)
     yield from produce_differences(rng, compiled, _copy_exact)
     yield from fetch_differences(rng, compiled, _copy_exact)
+    yield from listing_differences(rng, compiled, _copy_exact)
 
 
 def _batch(rng: random.Random) -> bytes:
