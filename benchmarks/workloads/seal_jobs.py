@@ -10,6 +10,7 @@ import numpy as np
 
 from store.encoding.compression import Compression
 from store.jobs import seal_job as merge_job
+from store.jobs.log_slices import LogSlice
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.ticks import Tick, no_tick
@@ -48,7 +49,7 @@ def make_job(folder: Path, written: Sequence[bytes]) -> merge_job.MergeJob:
     path, slices, position, end = folder / "segment.log", [], 0, 0
     path.write_bytes(b"".join(written))
     for batch in written:
-        slices.append(merge_job.LogSlice(str(path), position, len(batch), 0, end))
+        slices.append(LogSlice(str(path), position, len(batch), 0, end))
         position, end = position + len(batch), batches.read_header(batch).last_offset + 1
     return merge_job.MergeJob(
         topic_id=bytes(16),

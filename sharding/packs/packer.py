@@ -32,7 +32,7 @@ from raft.tasks import start_service
 from store.errors import DamagedPackError, JobError, PackError
 from store.jobs import erasure_search_job as search_job
 from store.jobs.erasure_search_job import ErasureHit, SearchJob
-from store.jobs.pack_job import PackJob, PartitionRows, TopicToPack, WrittenPack
+from store.jobs.pack_job import BLOCK_ROWS, PackJob, PartitionRows, RowBlock, TopicToPack, WrittenPack
 from store.packs.atomic_swap import INTENT_SUFFIX, READY_SUFFIX, finish_swaps
 from store.packs.directory import PackCache, PackHistory
 from store.packs.format import DEFAULT_LEVEL, FAST_LEVEL
@@ -45,7 +45,7 @@ from ..errors import ShardingError
 from ..files.temporary_packs import TemporaryPacks
 from ..runtime.rpc import Rpc
 from ..runtime.subprocess_jobs import run_in_subprocess
-from ..shards.pack_reads import find_unpacked
+from ..shards.pack_reads import iter_unpacked
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..topics.configs import is_compacted
@@ -407,12 +407,13 @@ class Packer:
         segments: set[int] = set()
         for (topic_id, partition), (chain, kept_from) in sorted(kept.items()):
             key = topic_id, partition
-            rows = find_unpacked(shard.history, key, chain.index, new_start, kept_from)
-            if len(rows):
+            blocks: list[RowBlock] = []
+            for rows in iter_unpacked(shard.history, key, chain.index, new_start, kept_from, rows_max=BLOCK_ROWS):
                 arrived = clocks.find_arrival_times(rows[:, 0], rows[:, 1], now_ms)
-                parts = topics.setdefault(topic_id, [])
-                parts.append(PartitionRows.of(partition, np.column_stack([rows, arrived])))
+                blocks.append(RowBlock.of(np.column_stack([rows, arrived])))
                 segments.update(np.unique(rows[:, 0]).tolist())
+            if blocks:
+                topics.setdefault(topic_id, []).append(PartitionRows(partition, blocks))
         first = min(segments, default=0)
         return PackJob(
             folder=str(self._get_folder(shard.shard_id).absolute()),

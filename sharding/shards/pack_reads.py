@@ -3,7 +3,7 @@
 These calls block, so they belong in a worker thread.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import numpy as np
@@ -101,7 +101,23 @@ def find_unpacked(
     compacted range, where packing them would bring back superseded values.
     """
     rows = index.columns_before(segment, max(first_offset, history.compacted_end(*key)))
-    if not (covered := history.covered(*key)):
+    return _drop_packed(rows, history.covered(*key))
+
+
+def iter_unpacked(
+    history: PackHistory, key: tuple[bytes, int], index: OffsetIndex, segment: int, first_offset: int, *, rows_max: int
+) -> Iterator[Int64Array]:
+    """Yield the rows of `find_unpacked` in non-empty blocks of at most `rows_max`."""
+    first_offset = max(first_offset, history.compacted_end(*key))
+    covered = history.covered(*key)
+    for rows in index.iter_columns_before(segment, first_offset, rows_max):
+        unpacked = _drop_packed(rows, covered)
+        if len(unpacked):
+            yield unpacked
+
+
+def _drop_packed(rows: Int64Array, covered: Sequence[tuple[int, int]]) -> Int64Array:
+    if not covered:
         return rows
     firsts, ends = np.array(covered, np.int64).T
     before = firsts.searchsorted(rows[:, 3], "right") - 1

@@ -7,7 +7,7 @@ import msgspec
 
 from ..errors import JobError
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 # The suffix of a directory with hard links to a job's input files.
 INPUT_SUFFIX: Final = ".input"
 FRAME_LENGTH: Final = struct.Struct("!Q")

@@ -103,7 +103,8 @@ def _search_log(job: SearchJob) -> Iterator[ErasureHit]:
     files = {segment: CachedFile(Path(path)) for segment, path in job.segments.items()}
     for part in job.logged:
         hits = _HitCollector("", part.partition, job.erased[part.partition])
-        for segment, position, length, *_ in part.rows().tolist():
+        rows = (row for block in part.blocks for row in block.unpack().tolist())
+        for segment, position, length, *_ in rows:
             batch = memoryview(files[segment].read(position, length))
             if read_header(batch).length_bytes != length:
                 raise PackError(f"Log segment {segment} does not have the expected batch at byte {position}.")

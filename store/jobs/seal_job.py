@@ -1,6 +1,6 @@
 """Job that seals a split: it converts the split's part of the log into runs and returns their manifest.
 
-1. Read the log slices, check every batch, and keep the events that the split's ticks emit
+1. Read and check every batch (`log_slices`), and keep the events that the split's ticks emit
   (`store.index.tick_emission`). Events of earlier ticks are already sealed. Those above the last watermark are carried
   over to a later split, and are only counted.
 2. Sort in chunks, spill what does not fit in memory, and merge (`store.runs.external_sort`).
@@ -18,7 +18,10 @@ duplicating events. The digests do not cover late classification; the sealer com
 
 Memory: CHUNK_BYTES_MAX or CHUNK_EVENTS_MAX of records being decoded (plus the batch that crosses the limit, at most
 `records.batches.INFLATED_BYTES_MAX`), BUFFERED_BYTES_MAX of sorted chunks, one piece per overlapping chunk, and two row
-groups being written. A retry after a crash at any point overwrites the earlier output.
+groups being written. Reading adds one group of batches (`file_ranges`) and the blocks that `log_slices` merges, however
+many batches there are. Only the job itself grows with their number, by a few bytes for each one in the log.
+
+A retry after a crash at any point overwrites the earlier output.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -28,8 +31,7 @@ groups being written. A retry after a crash at any point overwrites the earlier 
 from __future__ import annotations
 
 import shutil
-from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -39,32 +41,24 @@ from numpy.typing import NDArray
 
 from ..decoding.attributes import DECODER_VERSION
 from ..decoding.schema_cache import SchemaCache, SchemaId, sort_schema_ids
-from ..encoding.compression import Compression, decompress
-from ..errors import BatchError, MergeError, StoreError
+from ..errors import MergeError, StoreError
 from ..index.tick_emission import Ledger, TickTable
 from ..index.view_ranks import NOT_SHOWN, RankCounter, ViewRanks
 from ..limits.job_buffers import scale_buffer
-from ..limits.open_files import CachedFile
 from ..model.blocks import Block, BoolArray, Int64Array
 from ..model.byte_spans import Spans
 from ..model.schema import Schema
 from ..model.ticks import Tick, no_tick
 from ..records.aborted_transactions import AbortedRanges
-from ..records.batches import (
-    INFLATED_BYTES_MAX,
-    BatchHeader,
-    Buffer,
-    check_crc,
-    locate_batches,
-    read_payload,
-    split_batches,
-)
+from ..records.batches import CONTROL, TRANSACTIONAL, BatchHeader
 from ..runs.external_sort import SortedChunk, merge_chunks
 from ..runs.format import LEDGER_KEY, compute_digest, extract_keys, headers_to_arrow, record_schema, spans_to_arrow
 from ..runs.manifest import FORMAT, PartitionPart, RunDescription, RunKind, SplitManifest, TickValue, TotalsValue
 from ..runs.reader import RunFile
 from ..runs.writer import DIGEST_MASK, RunWriter, make_folder
 from .base import WorkerJob
+from .log_slices import BatchGroup, LoggedBlock, LogSlice, read_batches
+from .payload_chunk import PayloadChunk
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -77,22 +71,6 @@ SEQUENCE_MASK: Final = (1 << 31) - 1
 
 
 Rows = np.ndarray[tuple[int], np.dtype[np.intp]]
-
-
-class LogSlice(msgspec.Struct, array_like=True, frozen=True):
-    """A byte range with complete batches of one partition, in a log segment or as the frame of a pack.
-
-    `raw_bytes` is a frame's decompressed size. Batches that end below `from_offset` are read from another slice.
-    """
-
-    path: str
-    position: int
-    length_bytes: int
-    partition: int
-    base_offset: int
-    codec: int = 0
-    raw_bytes: int = 0
-    from_offset: int = 0
 
 
 class AbortedTransaction(msgspec.Struct, array_like=True, frozen=True):
@@ -109,7 +87,8 @@ class MergeJob(WorkerJob, frozen=True, kw_only=True):
 
     `boundary` is the previous split's last tick (`no_tick` for the first split), and `totals_before` has the counts
     emitted up to it. `ticks` are this split's, up to the first whose cut reaches `end_offsets`. `first_offsets` gives
-    where to start reading each partition, which is the previous manifest's `carried_first`. Slices may be in any order.
+    where to start reading each partition, which is the previous manifest's `carried_first`. The batches are in `slices`
+    and in `logged`, both in any order, and the files of `logged` are `segments`.
     `schemas_folder` is the directory of the `SchemaCache`. `use_microseconds` and `field_ids` are for `RunWriter`.
     """
 
@@ -117,6 +96,8 @@ class MergeJob(WorkerJob, frozen=True, kw_only=True):
     number: int
     version: int
     slices: list[LogSlice]
+    segments: list[str] = msgspec.field(default_factory=list[str])
+    logged: list[LoggedBlock] = msgspec.field(default_factory=list[LoggedBlock])
     aborted: list[AbortedTransaction] = msgspec.field(default_factory=list[AbortedTransaction])
     first_offsets: list[int]
     end_offsets: list[int]
@@ -192,9 +173,11 @@ class SplitWriter:
         for one in job.aborted:
             aborted[one.partition].append((one.producer_id, one.first_offset, one.last_offset))
         self._aborted = [AbortedRanges(of_partition) for of_partition in aborted]
+        self._has_aborted = np.array([bool(of_partition) for of_partition in aborted], np.bool_)
         self._partition_count = width
         self._ledger = Ledger(job.boundary.tick(), job.totals_before.totals(), self._partition_count)
         self._ticks = ticks
+        self._last_cut = np.array(ticks[-1].cut, np.int64)
         self._tick_numbers = np.array([tick.number for tick in ticks], np.int64)
         self._table = TickTable(job.boundary.tick(), ticks, self._partition_count)
         self._registered = SchemaCache(None if job.schemas_folder is None else Path(job.schemas_folder))
@@ -233,42 +216,47 @@ class SplitWriter:
         )
 
     def _read_log(self, main: RunWriter) -> None:
-        """Read all slices, append their fresh events to `main`, and leave the late ones in chunks."""
-        bytes_max, events_max = scale_buffer(CHUNK_BYTES_MAX), scale_buffer(CHUNK_EVENTS_MAX)
+        """Read all batches, append their fresh events to `main`, and leave the late ones in chunks."""
+        job = self._job
+        ticks = [job.boundary.tick(), *self._ticks]
+        chunk = PayloadChunk(scale_buffer(CHUNK_BYTES_MAX), scale_buffer(CHUNK_EVENTS_MAX))
         seen = _Coverage(self._partition_count)
-        pending: list[tuple[int, BatchHeader, memoryview]] = []
-        size_bytes = event_count = 0
-        for passed, partition, header, batch in _batches(self._job.slices, [self._job.boundary.tick(), *self._ticks]):
-            seen.add(partition, header)
-            if self._has_events(partition, header):
-                # A topic without a schema accepts batches unparsed. An unparsable one must not prevent sealing, so
-                # records count as unreadable until they are located.
-                self._unreadable_count += header.record_count
-                try:
-                    payload = read_payload(batch, header, INFLATED_BYTES_MAX)
-                except BatchError:
-                    continue
-                pending.append((partition, header, payload))
-                size_bytes, event_count = size_bytes + len(payload), event_count + header.record_count
-            if size_bytes >= bytes_max or event_count >= events_max:
-                self._add_chunk(_Records(pending))
-                size_bytes = event_count = 0
-                seen.check(self._job.first_offsets, passed)
-                for fresh in merge_chunks(self._chunks[0], passed.watermark_ms):
-                    main.append(fresh)
-        self._add_chunk(_Records(pending))
-        seen.check(self._job.first_offsets, self._ticks[-1])
+        for group in read_batches(job.slices, job.segments, job.logged, ticks):
+            has_events = self._find_batches_with_events(group)
+            # A topic without a schema accepts batches unparsed. An unparsable one must not prevent sealing, so records
+            # count as unreadable until they are located.
+            self._unreadable_count += int(group.batches.column("record_count")[has_events].sum())
+            first = 0
+            while first < len(has_events):
+                rest = group.select(slice(first, None))
+                count = chunk.fill(rest.batches, rest.partitions, has_events[first:])
+                seen.add(rest.select(slice(count)))
+                first += count
+                if chunk.is_full:
+                    index = int(group.passed_ticks[first - 1])
+                    passed = no_tick(self._partition_count) if index < 0 else ticks[index]
+                    self._add_chunk(_Records(chunk))
+                    seen.check(job.first_offsets, passed)
+                    for fresh in merge_chunks(self._chunks[0], passed.watermark_ms):
+                        main.append(fresh)
+        self._add_chunk(_Records(chunk))
+        seen.check(job.first_offsets, self._ticks[-1])
         for fresh in merge_chunks(self._chunks[0]):
             main.append(fresh)
 
-    def _has_events(self, partition: int, header: BatchHeader) -> bool:
-        """Return whether a batch may have events of this split. The header's timestamps are not trusted."""
-        return not (
-            header.is_control
-            or header.record_count == 0
-            or header.base_offset >= self._ticks[-1].cut[partition]
-            or (header.is_transactional and self._aborted[partition].is_aborted(header.producer_id, header.base_offset))
-        )
+    def _find_batches_with_events(self, group: BatchGroup) -> BoolArray:
+        """Return a mask of the batches that may have events of this split. The headers' timestamps are not trusted."""
+        batches, partitions = group.batches, group.partitions
+        attributes, base_offsets = batches.column("attributes"), batches.column("base_offset")
+        has_data = (attributes & CONTROL == 0) & (batches.column("record_count") != 0)
+        has_events = has_data & (base_offsets < self._last_cut[partitions])
+        may_be_aborted = has_events & (attributes & TRANSACTIONAL != 0) & self._has_aborted[partitions]
+        suspects = np.column_stack([partitions, batches.column("producer_id"), base_offsets])[may_be_aborted]
+        has_events[may_be_aborted] = [
+            not self._aborted[partition].is_aborted(producer_id, offset)
+            for partition, producer_id, offset in suspects.tolist()
+        ]
+        return has_events
 
     def _add_chunk(self, records: _Records) -> None:
         """Sort the decoded events that the split's ticks emit into chunks, and count them and the carried ones."""
@@ -278,13 +266,15 @@ class SplitWriter:
         ticks, is_late = self._table.classify(keys.timestamps, keys.partitions, keys.offsets)
         ticks[self._find_excluded(keys)] = -1
         self._count_carried(keys, ticks)
-        rows = np.flatnonzero((ticks >= 0) & (ticks < len(self._ticks)))
+        is_emitted = (ticks >= 0) & (ticks < len(self._ticks))
+        rows = records.sort_by_offset()
+        rows = rows[is_emitted[rows]]
         if not len(rows):
             return
         cells = ticks[rows] * self._partition_count + keys.partitions[rows]
         cells += is_late[rows] * self._counts[0].size
         np.add.at(self._counts.reshape(-1), cells, 1)
-        # The keys are in (partition, offset) order, which a stable sort keeps for equal timestamps.
+        # The rows are in (partition, offset) order, which a stable sort keeps for equal timestamps.
         order = rows[np.argsort(keys.timestamps[rows], kind="stable")]
         is_late = is_late[order]
         for kind, chosen in enumerate((order[~is_late], order[is_late])):
@@ -367,16 +357,21 @@ class SplitWriter:
 
 
 class _Records:
-    """The records of a chunk of batches, numbered in (partition, offset) order. Invalid batches have none."""
+    """The records of a chunk of batches, numbered in the order in which they were read. Invalid batches have none."""
 
-    def __init__(self, batches: list[tuple[int, BatchHeader, memoryview]]) -> None:
-        """Take over the (partition, header, payload) in `batches`, and empty the list to free their memory."""
-        batches.sort(key=lambda one: (one[0], one[1].base_offset))
-        self._found, headers = locate_batches([(payload, header) for _, header, payload in batches])
+    def __init__(self, chunk: PayloadChunk) -> None:
+        """Take over the batches of a chunk, which is then empty."""
+        self._found, headers, self._partitions = chunk.take()
         self._headers = dict(zip(BatchHeader._fields, headers.T, strict=True))
-        partitions = np.array([partition for partition, _, _ in batches], np.int32)
-        self.keys = Block(self._found.timestamps, partitions.repeat(self._headers["record_count"]), self._found.offsets)
-        batches.clear()
+        partitions = self._partitions.astype(np.int32).repeat(self._headers["record_count"])
+        self.keys = Block(self._found.timestamps, partitions, self._found.offsets)
+
+    def sort_by_offset(self) -> Rows:
+        """Return all rows in (partition, offset) order."""
+        counts = self._headers["record_count"]
+        order = np.lexsort((self._headers["base_offset"], self._partitions))
+        shifts = counts.cumsum()[order] - counts[order].cumsum()
+        return np.arange(len(self.keys)) + shifts.repeat(counts[order])
 
     def to_arrow(self, order: Rows) -> pa.RecordBatch:
         """Build an Arrow batch of the rows in `order`, with the built-in columns of a run."""
@@ -417,11 +412,21 @@ class _Coverage:
     def __init__(self, partition_count: int) -> None:
         self._spans: list[list[tuple[int, int]]] = [[] for _ in range(partition_count)]
 
-    def add(self, partition: int, header: BatchHeader) -> None:
-        spans, first = self._spans[partition], header.base_offset
-        if spans and spans[-1][1] == first:
-            first = spans.pop()[0]
-        spans.append((first, header.last_offset + 1))
+    def add(self, group: BatchGroup) -> None:
+        """Add one or more batches."""
+        order = group.partitions.argsort(kind="stable")
+        partitions = group.partitions[order]
+        firsts = group.batches.column("base_offset")[order]
+        ends = group.batches.compute_last_offsets()[order] + 1
+        is_break = (partitions[1:] != partitions[:-1]) | (firsts[1:] != ends[:-1])
+        is_first, is_last = np.append(True, is_break), np.append(is_break, True)
+        ranges = np.column_stack([partitions[is_first], firsts[is_first], ends[is_last]])
+        for partition, first, end in ranges.tolist():
+            spans = self._spans[partition]
+            if spans and spans[-1][1] == first:
+                spans[-1] = spans[-1][0], end
+            else:
+                spans.append((first, end))
 
     def check(self, first_offsets: Sequence[int], tick: Tick) -> None:
         """Raise MergeError unless each offset in [first, cut) of every partition is in exactly one batch."""
@@ -435,58 +440,6 @@ class _Coverage:
                 reached = after
             if reached < end:
                 raise MergeError(f"In partition {partition}, offsets from {reached} to {end} are missing.")
-
-
-def _sort_slices(slices: Sequence[LogSlice], ticks: Sequence[Tick]) -> list[tuple[Tick, LogSlice]]:
-    """Sort slices into about the order of their arrival. `ticks` begin with the boundary. Raises MergeError.
-
-    Each comes with a tick whose cut is covered by the earlier slices.
-    """
-    cuts = [[tick.cut_offset(partition) for tick in ticks] for partition in range(len(ticks[-1].cut))]
-
-    def locate(part: LogSlice) -> tuple[int, float]:
-        """Return the last tick before the slice, or -1, and how far the slice is on the way to the next tick."""
-        if not 0 <= part.partition < len(cuts):
-            raise MergeError(
-                f"The seal job has a slice of partition {part.partition}, but the topic has {len(cuts)} partitions."
-            )
-        offsets = cuts[part.partition]
-        at = bisect_right(offsets, part.base_offset) - 1
-        if not 0 <= at < len(offsets) - 1:
-            return at, part.base_offset
-        return at, (part.base_offset - offsets[at]) / (offsets[at + 1] - offsets[at])
-
-    start = no_tick(len(cuts))
-    return [(start if (at := locate(part)[0]) < 0 else ticks[at], part) for part in sorted(slices, key=locate)]
-
-
-def _batches(slices: Sequence[LogSlice], ticks: Sequence[Tick]) -> Iterator[tuple[Tick, int, BatchHeader, memoryview]]:
-    """Yield (tick, partition, header, batch) as `_sort_slices` orders them, verifying each batch's CRC.
-
-    Raises MergeError, CorruptBatchError or OSError.
-    """
-    files = {path: CachedFile(Path(path)) for path in {part.path for part in slices}}
-    for passed, part in _sort_slices(slices, ticks):
-        data = memoryview(_read(files[part.path], part))
-        for position, header in split_batches(data):
-            batch = data[position : position + header.length_bytes]
-            check_crc(batch, header)
-            if position == 0 and header.base_offset != part.base_offset:
-                raise MergeError(
-                    f"The batch at byte {part.position} of {part.path} has base offset {header.base_offset} instead"
-                    f" of {part.base_offset}."
-                )
-            if header.last_offset >= part.from_offset:
-                yield passed, part.partition, header, batch
-
-
-def _read(file: CachedFile, part: LogSlice) -> Buffer:
-    data = file.read(part.position, part.length_bytes)
-    if len(data) != part.length_bytes:
-        raise MergeError(
-            f"Expected {part.length_bytes} bytes at byte {part.position} of {part.path}, but read {len(data)}."
-        )
-    return decompress(Compression(part.codec), data, part.raw_bytes) if part.codec else data
 
 
 def _with_ranks(batch: pa.RecordBatch, numbers: Int64Array, ranks: ViewRanks) -> pa.RecordBatch:

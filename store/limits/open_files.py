@@ -8,7 +8,7 @@ cache belongs to the process, as the descriptor table does.
 import os
 import resource
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from threading import Lock
@@ -108,6 +108,13 @@ class CachedFile:
         """Read `length` bytes, or fewer at the end of the file. Raises: OSError, WouldWaitError."""
         descriptor = self._handle.get(lambda: _Descriptor(self._path))
         return read_at(descriptor.number, length, position)
+
+    def read_many(self, positions: Iterable[int], lengths: Iterable[int]) -> list[bytes]:
+        """Read several ranges as `read` does, but look up the descriptor only once."""
+        descriptor = self._handle.get(lambda: _Descriptor(self._path))
+        return [
+            read_at(descriptor.number, length, position) for position, length in zip(positions, lengths, strict=True)
+        ]
 
     def release(self) -> None:
         self._handle.release()

@@ -5,10 +5,12 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, NamedTuple, Self
 
+import numpy as np
 from crc32c import crc32c
 
 from oscompat.files import sync_file
 
+from ..model.blocks import Int64Array
 from .format import (
     DEFAULT_LEVEL,
     FILE_HEAD,
@@ -69,13 +71,32 @@ def build_frames(
             or batch.base_offset != gathered[-1].end_offset
             or not _can_share_frame(batch.compacted_ms, compacted_ms)
         ):
-            yield _frame(partition, gathered, level=level)
+            yield build_frame(partition, gathered, level=level)
             gathered, size, compacted_ms = [], 0, NEVER
         gathered.append(batch)
         size += len(batch.batch)
         compacted_ms = max(compacted_ms, batch.compacted_ms)
     if gathered:
-        yield _frame(partition, gathered, level=level)
+        yield build_frame(partition, gathered, level=level)
+
+
+def find_frame_edges(
+    lengths: Int64Array, base_offsets: Int64Array, end_offsets: Int64Array, arrived_ms: Int64Array
+) -> Int64Array:
+    """Apply the rules of `build_frames` to the columns of uncompacted batches. Return 0 and each frame's end row."""
+    totals = np.append(0, lengths.cumsum())
+    follows_gap = np.append(False, base_offsets[1:] != end_offsets[:-1])
+    edges = [0]
+    first = 0
+    while first < len(lengths):
+        end = max(first + 1, int(totals.searchsorted(totals[first] + FRAME_BYTES, "right")) - 1)
+        others = slice(first + 1, end)
+        begins_frame = follows_gap[others] | (arrived_ms[others] > arrived_ms[first] + FRAME_SPAN_MS)
+        if begins_frame.any():
+            end = first + 1 + int(begins_frame.argmax())
+        edges.append(end)
+        first = end
+    return np.array(edges, np.int64)
 
 
 def _can_share_frame(left_ms: int, right_ms: int) -> bool:
@@ -83,8 +104,8 @@ def _can_share_frame(left_ms: int, right_ms: int) -> bool:
     return left_ms == right_ms or min(left_ms, right_ms) == 0
 
 
-def _frame(partition: int, batches: Sequence[ArrivedBatch], *, level: int) -> PackFrame:
-    raw = b"".join(one.batch for one in batches)
+def build_frame(partition: int, batches: Sequence[ArrivedBatch], *, level: int) -> PackFrame:
+    raw = batches[0].batch if len(batches) == 1 else b"".join(one.batch for one in batches)
     codec, body = compress_frame(raw, level)
     head = FrameHeader(
         partition=partition,

@@ -132,6 +132,9 @@ class BatchHeader(NamedTuple):
         return self.base_offset + self.last_offset_delta
 
 
+LENGTH_FIELD: Final = BatchHeader._fields.index("length_bytes")
+
+
 class Producer(NamedTuple):
     """The idempotent producer of a batch. An id of -1 means that there is none."""
 
@@ -428,21 +431,33 @@ def locate_batches(batches: Sequence[tuple[memoryview, BatchHeader]]) -> tuple[R
     payloads, width = [payload for payload, _ in batches], len(BatchHeader._fields)
     fields = chain.from_iterable([header for _, header in batches])
     headers = np.fromiter(fields, np.int64, width * len(batches)).reshape(-1, width)
-    headers[:, 1], counts = [*map(len, payloads)], headers[:, -1]
+    headers[:, LENGTH_FIELD] = [*map(len, payloads)]
     joined = payloads[0] if len(payloads) == 1 else memoryview(b"".join(payloads))
+    return locate_joined(joined, headers), headers
+
+
+def locate_joined(payloads: memoryview, headers: Int64Array) -> RecordPositions:
+    """Locate the records of consecutive results of `read_payload`.
+
+    `headers` has a row for each, with the payload's length in place of the batch's. An invalid batch is left out, and
+    its record count there is set to 0.
+    """
+    counts = headers[:, -1]
     rows = np.empty((8, int(counts.sum())), np.int64)
     if kernel.compiled is not None:
-        kernel.compiled.scan_batches(joined, headers, len(headers), rows, rows.shape[1])
-        return RecordPositions(joined, *rows[:, : counts.sum()]), headers
-    counts[:] = first = shift = 0
-    for number, (payload, header) in enumerate(batches):
+        kernel.compiled.scan_batches(payloads, headers, len(headers), rows, rows.shape[1])
+        return RecordPositions(payloads, *rows[:, : counts.sum()])
+    first = shift = 0
+    for number, fields in enumerate(headers):
+        header = make_header(fields.tolist())
+        counts[number] = 0
         with suppress(BatchError):
             found = rows[:, first : first + header.record_count]
-            found[:] = _parse(payload, header)[1:]
+            found[:] = _parse(payloads[shift : shift + header.length_bytes], header)[1:]
             np.add(found[2:], shift, out=found[2:], where=found[2:] >= 0)
             counts[number], first = header.record_count, first + header.record_count
-        shift += len(payload)
-    return RecordPositions(joined, *rows[:, :first]), headers
+        shift += header.length_bytes
+    return RecordPositions(payloads, *rows[:, :first])
 
 
 def try_locate_plain(batches: memoryview) -> RecordPositions | None:

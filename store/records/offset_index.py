@@ -225,11 +225,21 @@ class OffsetIndex:
 
     def between(self, first_offset: int, end_offset: int) -> list[IndexedBatch]:
         """Return the batches that contain an offset in [first_offset, end_offset)."""
+        return [self._batch(row) for row in range(*self._rows_between(first_offset, end_offset))]
+
+    def iter_columns_between(self, first_offset: int, end_offset: int, rows_max: int) -> Iterator[Int64Array]:
+        """Yield the batches of `between` as in `columns_before`, at most `rows_max` at a time.
+
+        Any thread may call this for committed offsets.
+        """
+        return self._iter_columns(*self._rows_between(first_offset, end_offset), rows_max)
+
+    def _rows_between(self, first_offset: int, end_offset: int) -> tuple[int, int]:
         first = bisect_left(self._last_offsets, first_offset)
         end = bisect_left(self._last_offsets, end_offset)
         if end < len(self) and self._base_offset(end) < end_offset:
             end += 1
-        return [self._batch(row) for row in range(first, end)]
+        return first, end
 
     def at_or_after(self, timestamp_ms: int, first_offset: int = 0) -> Iterator[IndexedBatch]:
         """Yield the batches with a timestamp >= `timestamp_ms`, starting at the one containing `first_offset`.
@@ -280,8 +290,21 @@ class OffsetIndex:
         Each row has segment, position, length, base offset, end offset, and minimum and maximum timestamp. Any thread
         may call this.
         """
+        return self._copy_columns(*self._rows_before(segment, first_offset))
+
+    def iter_columns_before(self, segment: int, first_offset: int, rows_max: int) -> Iterator[Int64Array]:
+        """Yield the rows of `columns_before`, at most `rows_max` at a time."""
+        return self._iter_columns(*self._rows_before(segment, first_offset), rows_max)
+
+    def _rows_before(self, segment: int, first_offset: int) -> tuple[int, int]:
         end = bisect_left(self._segments, segment, 0, len(self._bytes_before))
-        first = bisect_left(self._last_offsets, first_offset, 0, end)
+        return bisect_left(self._last_offsets, first_offset, 0, end), end
+
+    def _iter_columns(self, first: int, end: int, rows_max: int) -> Iterator[Int64Array]:
+        for row in range(first, end, rows_max):
+            yield self._copy_columns(row, min(row + rows_max, end))
+
+    def _copy_columns(self, first: int, end: int) -> Int64Array:
         ends = _copy_rows(self._last_offsets, first, end) + 1
         bases = np.concatenate([[self._base_offset(first)], ends])[: len(ends)] if len(ends) else ends
         locations = [_copy_rows(column, first, end) for column in (self._segments, self._positions, self._lengths)]

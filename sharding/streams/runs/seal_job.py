@@ -8,10 +8,12 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 import msgspec
+import numpy as np
 
 from store.index.tick_emission import Totals
 from store.jobs.base import INPUT_SUFFIX
-from store.jobs.seal_job import AbortedTransaction, LogSlice, MergeJob
+from store.jobs.log_slices import BLOCK_COLUMNS, FILE, LoggedBlock, LogSlice, choose_block_rows
+from store.jobs.seal_job import AbortedTransaction, MergeJob
 from store.model.ticks import Tick
 from store.packs.directory import FrameLocation, PackIndex
 from store.runs.manifest import SplitManifest, TickValue, TotalsValue
@@ -112,12 +114,18 @@ class SplitToSeal:
         schema, plan = self.topic.schema, self.plan
         main, late = plan.list_run_paths(topics_folder, self.topic.topic_id)
         self._check_download_space()
-        slices = self._list_slices(_InputLinks(self.input_folder(topics_folder)))
+        logged_count = sum(len(chain.index) for _, chain in self.chains.values())
+        job_input = _JobInput(_InputLinks(self.input_folder(topics_folder)), logged_count)
+        for partition, (shard, chain) in self.chains.items():
+            key = self.topic.topic_id, partition
+            job_input.add_partition(shard, chain, key, plan.firsts[partition], plan.ticks[-1].cut[partition])
         return MergeJob(
             topic_id=self.topic.topic_id,
             number=plan.number,
             version=FIRST_VERSION,
-            slices=slices,
+            slices=job_input.slices,
+            segments=job_input.segments,
+            logged=job_input.logged,
             aborted=self._list_aborted(),
             first_offsets=plan.firsts,
             end_offsets=plan.ends,
@@ -168,24 +176,47 @@ class SplitToSeal:
             )
         ]
 
-    def _list_slices(self, links: "_InputLinks") -> list[LogSlice]:
-        """List the file ranges that the job reads: from packs where the log is truncated, else from the log."""
-        paths: dict[tuple[int, int], str] = {}
-        slices: list[LogSlice] = []
-        for partition, (shard, chain) in self.chains.items():
-            reached, end, index = self.plan.firsts[partition], self.plan.ticks[-1].cut[partition], chain.index
-            if reached < index.first_offset:
-                locate = partial(_locate_packed, links, shard, (self.topic.topic_id, partition))
-                for part in HistoryReader(shard, chain).visit(locate, reached, min(end, index.first_offset)):
-                    for frame in part:
-                        slices.append(_to_slice(frame))
-                        reached = frame.head.end_offset
-            for batch in index.between(reached, end):
-                key = shard.shard_id, batch.segment
-                if key not in paths:
-                    paths[key] = links.pin(Path(shard.group.segment_path(batch.segment)))
-                slices.append(LogSlice(paths[key], batch.position, batch.length, partition, batch.base_offset))
-        return slices
+
+class _JobInput:
+    """Collects the file ranges that a job reads, as the fields of `MergeJob` with the same names."""
+
+    def __init__(self, links: "_InputLinks", logged_count: int) -> None:
+        """`logged_count` is the number of batches that the logs of all partitions have."""
+        self._links = links
+        self._logged_count = logged_count
+        self._files: dict[tuple[int, int], int] = {}
+        self.slices: list[LogSlice] = []
+        self.segments: list[str] = []
+        self.logged: list[LoggedBlock] = []
+
+    def add_partition(
+        self, shard: Shard, chain: Chain, key: tuple[bytes, int], first_offset: int, end_offset: int
+    ) -> None:
+        """Add an offset range: from packs where the log is truncated, else from the log."""
+        _, partition = key
+        reached, index = first_offset, chain.index
+        if reached < index.first_offset:
+            locate = partial(_locate_packed, self._links, shard, key)
+            for frames in HistoryReader(shard, chain).visit(locate, reached, min(end_offset, index.first_offset)):
+                for frame in frames:
+                    self.slices.append(_to_slice(frame))
+                    reached = frame.head.end_offset
+        block_rows = choose_block_rows(len(index), self._logged_count)
+        for columns in index.iter_columns_between(reached, end_offset, block_rows):
+            # A block has the first columns of the index, with a file in place of each segment.
+            rows = columns[:, :BLOCK_COLUMNS]
+            segments, which = np.unique(rows[:, FILE], return_inverse=True)
+            files = [self._pin_segment(shard, segment) for segment in segments.tolist()]
+            rows[:, FILE] = np.array(files, np.int64)[which]
+            self.logged.append(LoggedBlock.of(partition, rows))
+
+    def _pin_segment(self, shard: Shard, segment: int) -> int:
+        """Return the index of a segment in `segments`. Raises: FileNotFoundError."""
+        key = shard.shard_id, segment
+        if key not in self._files:
+            self._files[key] = len(self.segments)
+            self.segments.append(self._links.pin(Path(shard.group.segment_path(segment))))
+        return self._files[key]
 
 
 class _InputLinks:

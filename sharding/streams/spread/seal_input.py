@@ -12,7 +12,8 @@ import anyio
 import anyio.to_thread
 import msgspec
 
-from store.jobs.seal_job import AbortedTransaction, LogSlice, MergeJob
+from store.jobs.log_slices import LogSlice
+from store.jobs.seal_job import AbortedTransaction, MergeJob
 
 from ...errors import NotLeaderError
 from ...runtime.replica_calls import ReplicaCall, gather_all

@@ -35,7 +35,7 @@ from tests.support.environments import merge_in_thread, pack_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.live_files import list_files, read_files
 from tests.support.partitions import all_records, append
-from tests.support.services import pause_service
+from tests.support.services import pause_service, paused_service
 from tests.support.tiers import sampled
 from tests.support.time_node import TimeNode, time_node
 from timesplit.offline.check import check_directory
@@ -345,7 +345,7 @@ async def test_merge_keeps_reading_inputs_that_log_and_packs_have_deleted(tmp_pa
 
     async def delete_inputs_first(job: MergeJob) -> SplitManifest:
         node.node.maintenance.packer.hurry(12_000)
-        read = {Path(one.path) for one in job.slices}
+        read = {*map(Path, job.segments), *(Path(one.path) for one in job.slices)}
         await node.until(lambda: any(path.stat().st_nlink == 1 for path in read), what="a file is held only by the job")
         return await merge_in_thread(job)
 
@@ -355,6 +355,31 @@ async def test_merge_keeps_reading_inputs_that_log_and_packs_have_deleted(tmp_pa
         assert (await node.seal(topic)).count == len(workload.events)
     assert [path.suffix for path in list_files(tmp_path / "topics")] == [".parquet"] * 2
     assert not find_paths(tmp_path / "topics", "**/.*")
+
+
+async def test_jobs_get_the_batches_of_the_log_in_bounded_blocks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("store.jobs.log_slices.BLOCK_ROWS_MAX", 2)
+    monkeypatch.setattr("store.jobs.pack_job.BULK_BATCHES_MIN", 1)
+    monkeypatch.setattr("sharding.packs.packer.BLOCK_ROWS", 2)
+    clock, workload, jobs = FakeClock(), Workload(1), list[MergeJob]()
+
+    async def record_job(job: MergeJob) -> SplitManifest:
+        jobs.append(job)
+        return await merge_in_thread(job)
+
+    async with packing_node(tmp_path, clock, run_merge=record_job) as node:
+        topic = await node.create(**CONFIGS)
+        await workload.append(node, topic, 90)
+        await node.until(lambda: is_log_truncated(node), what="the log is truncated")
+        async with paused_service("pack logs"):
+            await workload.append(node, topic, 20)
+            assert (await node.seal(topic)).count == len(workload.events)
+        await check_partitions(node, topic, workload)
+    assert max(block.count for block in jobs[-1].logged) == 2
+    assert jobs[-1].slices
+    assert all(frame.raw_bytes for frame in jobs[-1].slices)
 
 
 def inputs_in(folder: str) -> list[str]:
@@ -367,7 +392,7 @@ async def test_merge_releases_the_inputs_of_a_merge_killed_in_an_earlier_term(tm
     async def killed_once(job: MergeJob) -> SplitManifest:
         held.append(inputs_in(job.folder))
         if len(held) == 1:
-            shutil.copytree(Path(job.slices[0].path).parent, Path(job.folder) / ".main-3.parquet.input")
+            shutil.copytree(Path(job.folder) / held[0][0], Path(job.folder) / ".main-3.parquet.input")
             raise MergeError("as the test wants")
         return await merge_in_thread(job)
 

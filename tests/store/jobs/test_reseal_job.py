@@ -6,8 +6,9 @@ import pytest
 
 from store.errors import DamagedRunError, MergeError
 from store.jobs import run_merge_job, seal_job
+from store.jobs.log_slices import LogSlice
 from store.jobs.reseal_job import ResealJob
-from store.jobs.seal_job import AbortedTransaction, LogSlice
+from store.jobs.seal_job import AbortedTransaction
 from store.model.ticks import Tick
 from store.records.batches import Producer, encode_batch
 from store.records.erasures import SALT_BYTES, Erasure

@@ -24,7 +24,8 @@ from store.errors import JobError, MergeError
 from store.index.tick_emission import ViewKind
 from store.jobs import seal_job as merge_job
 from store.jobs.base import JobResult
-from store.jobs.seal_job import AbortedTransaction, LogSlice, MergeJob, run
+from store.jobs.log_slices import LogSlice
+from store.jobs.seal_job import AbortedTransaction, MergeJob, run
 from store.model.events import ALL_TIME, Record
 from store.model.ticks import LatePolicy, Tick, no_tick
 from store.records.batches import (

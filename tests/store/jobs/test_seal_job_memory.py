@@ -11,7 +11,8 @@ import pytest
 from store.encoding.compression import Compression
 from store.jobs import seal_job
 from store.jobs.base import JobResult
-from store.jobs.seal_job import LogSlice, MergeJob
+from store.jobs.log_slices import LogSlice
+from store.jobs.seal_job import MergeJob
 from store.limits.job_buffers import ROOM_VARIABLE
 from store.model.events import Record
 from store.model.ticks import Tick, no_tick

@@ -134,6 +134,19 @@ def test_columns_are_the_batches_before_a_segment(batches: list[IndexedBatch], s
         if at.segment < segment and at.last_offset >= offset
     ]
     assert build_index(batches).columns_before(segment, offset).tolist() == reference
+    blocks = [block.tolist() for block in build_index(batches).iter_columns_before(segment, offset, 3)]
+    assert blocks == [reference[first : first + 3] for first in range(0, len(reference), 3)]
+
+
+@given(logs(), st.integers(0, 60), st.integers(1, 60))
+def test_columns_between_offsets_come_in_blocks(batches: list[IndexedBatch], offset: int, count: int) -> None:
+    reference = [
+        [at.segment, at.position, at.length, at.base_offset, at.last_offset + 1, at.least_ms, at.greatest_ms]
+        for at in batches
+        if at.last_offset >= offset and at.base_offset < offset + count
+    ]
+    blocks = [block.tolist() for block in build_index(batches).iter_columns_between(offset, offset + count, 3)]
+    assert blocks == [reference[first : first + 3] for first in range(0, len(reference), 3)]
 
 
 @given(logs(), st.integers(0, 30), st.integers(0, 500))

@@ -13,7 +13,8 @@ import pytest
 
 from store.encoding.compression import Compression
 from store.jobs import seal_job as merge_job
-from store.jobs.seal_job import LogSlice, MergeJob, run
+from store.jobs.log_slices import LogSlice
+from store.jobs.seal_job import MergeJob, run
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.ticks import Tick, no_tick
