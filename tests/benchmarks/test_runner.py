@@ -38,6 +38,7 @@ TINY = [
     "event_time --turns 1 --sealed 1000",
     "indexes --events 10000 --questions 2",
     "inserts --rows 1000 --calls 10 --rounds 1",
+    "job_costs --split-mib 1 --partitions 4 --rounds 1",
     "kafka_perf_tools --rounds 1 --mb 1",
     "large_topic TMP/data --events 10000",
     "line_protocol --points 1000 --rounds 1",
