@@ -77,8 +77,8 @@ def _can_seal(local: LocalTopic, time: TimeServices) -> bool:
     topic_id = local.topic.topic_id
     failure = time.sealer.failures.get(topic_id)
     is_failing = failure is not None and failure.attempt_count >= SEAL_ATTEMPTS_MAX
-    has_leader = time.topics.find_leader(topic_id) is not None
-    return time.topics.makes_runs(local.topic) and has_leader and not is_failing
+    can_have_leader = time.topics.find_leader(topic_id) is not None or time.topics.has_majority(local.topic)
+    return time.topics.makes_runs(local.topic) and can_have_leader and not is_failing
 
 
 def _has_watermark_passed(local: LocalTopic, build: IndexBuild, topics: LocalTopics) -> bool:

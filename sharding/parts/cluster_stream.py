@@ -28,7 +28,7 @@ from store.query.arrow_results import EventsProgress, EventsStream
 from store.query.planner import ScanPlan
 from store.query.prefix_cache import LogPrefix
 
-from ..api.consistency import LINEARIZABLE, Consistency, Finality
+from ..api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel, Finality
 from ..api.streams import (
     AggregateResult,
     DecodeFailureDescription,
@@ -41,7 +41,7 @@ from ..api.streams import (
     WatermarkDescription,
 )
 from ..api.topics import Topic
-from ..errors import NotLeaderError, NotReplicatedHereError, ShardStoppedError, TimedOutError
+from ..errors import IndexingError, NotLeaderError, NotReplicatedHereError, ShardStoppedError, TimedOutError
 from ..runtime.loop_bridge import LoopBridge
 from ..streams.as_of_tokens import parse_query_token
 from ..streams.consistency_levels import ReadableSnapshot
@@ -87,6 +87,8 @@ REPLICA_ERRORS: Final = (
     SegmentReleasedError,
     OSError,
 )
+# Before this data format, a replica answers an eventual query with the part of a backlog that it has indexed.
+BACKLOG_WAIT_FROM: Final = 10
 
 T = TypeVar("T")
 
@@ -116,7 +118,7 @@ class ClusterStream(TopicStream):
             try:
                 return await super().events(query, after=after, consistency=consistency)
             except REPLICA_ERRORS as error:
-                self._on_local_failure(error)
+                self._on_local_failure(error, consistency)
         first = ReadEvents(encode_query(make_part_query(query, is_whole=True)), FIRST_PAGE_BYTES)
         read, response = await self._open(self._make_options(query, consistency, after), first)
         reader = read.read_events(query)
@@ -141,7 +143,7 @@ class ClusterStream(TopicStream):
             try:
                 return await super().aggregate(query, after=after, consistency=consistency)
             except REPLICA_ERRORS as error:
-                self._on_local_failure(error)
+                self._on_local_failure(error, consistency)
         read, response = await self._open(self._make_options(query, consistency, after), Aggregate(encode_query(query)))
         if response is None:
             table = await read.aggregate(query)
@@ -155,7 +157,7 @@ class ClusterStream(TopicStream):
             try:
                 return await super().offsets(span, consistency=consistency)
             except REPLICA_ERRORS as error:
-                self._on_local_failure(error)
+                self._on_local_failure(error, consistency)
         options = ReadOptions(topic_id=self._id, span=span, consistency=consistency, finality=Finality.NO_ATTRIBUTES)
         read, response = await self._open(options, FindOffsets())
         count = len(read.opened.point.end_offsets)
@@ -178,7 +180,7 @@ class ClusterStream(TopicStream):
                     span, consistency=consistency, finality=finality, after=after, conditions=conditions
                 )
             except REPLICA_ERRORS as error:
-                self._on_local_failure(error)
+                self._on_local_failure(error, consistency)
         options = ReadOptions(
             topic_id=self._id, span=span, consistency=consistency, finality=finality, after=after, is_reused=True
         )
@@ -317,11 +319,17 @@ class ClusterStream(TopicStream):
     def _prefers_local(self) -> bool:
         if not self._is_local() or self._coordinator.placement.is_copying(self._local.topic):
             return False
+        if self._local.awaits_seal:
+            # The attempt fails at once, and `_on_local_failure` decides whether another replica may answer.
+            return True
         return not self._coordinator.calls.is_avoided(self._topics.node_id, self._id)
 
-    def _on_local_failure(self, error: Exception) -> None:
+    def _on_local_failure(self, error: Exception, consistency: Consistency = LINEARIZABLE) -> None:
         """Raise the error of a local query again, unless another replica or a later attempt may succeed."""
         topic = self._local.topic
+        is_eventual = consistency.level is ConsistencyLevel.EVENTUAL
+        if isinstance(error, IndexingError) and is_eventual and not self._coordinator.node.may_use(BACKLOG_WAIT_FROM):
+            raise error
         if self._is_local() and not self._topics.other_replicas(self._id):
             # A sole replica that is taking over from another node is about to become the leader.
             is_taking_over = not all(shard.is_sole_voter for shard in self._topics.iter_shards(topic))

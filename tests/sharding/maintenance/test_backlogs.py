@@ -30,11 +30,8 @@ BATCH_COUNT, BATCH_RECORDS = 16, 250
 # With this schema, the index of the two partitions' backlog would take about twice the limit.
 SCHEMA = Schema.of({"n": "long", "word": "string"} | {f"absent{number}": "long" for number in range(8)}, ["n"])
 STREAM = schema_configs(SCHEMA) | {"lateness.ms": "0", "idle.ms": "100"}
-LEVELS = [
-    LINEARIZABLE,
-    Consistency(level=ConsistencyLevel.BOUNDED, age_ms_max=60_000),
-    Consistency(level=ConsistencyLevel.EVENTUAL),
-]
+EVENTUAL = Consistency(level=ConsistencyLevel.EVENTUAL)
+LEVELS = [LINEARIZABLE, Consistency(level=ConsistencyLevel.BOUNDED, age_ms_max=60_000), EVENTUAL]
 
 
 @pytest.fixture(autouse=True)
@@ -155,6 +152,19 @@ async def test_all_replicas_wait_and_a_new_leader_seals_the_backlog(tmp_path):
         await nodes.check_result()
 
 
+async def test_a_replica_with_enough_memory_answers_unless_its_release_may_return_a_part(tmp_path, monkeypatch):
+    async with backlog_cluster(tmp_path, [[1, 2], [1, 2]], 2) as nodes:
+        nodes[2].node.maintenance.memory.bytes_max = 100 * LIMIT_BYTES
+        await nodes.alter(STREAM)
+        await nodes.until_paused(1)
+        assert await nodes.count(EVENTUAL) == len(nodes.rows["s"])
+
+        monkeypatch.setattr(nodes.node(1).shard_access, "may_use", lambda number: number < 10)
+        assert await nodes.count() == len(nodes.rows["s"])
+        with pytest.raises(IndexingError):
+            await nodes.stream(1, "s").aggregate(AggregateQuery(), consistency=EVENTUAL)
+
+
 async def test_the_backlog_of_a_spread_stream_is_sealed_although_its_leader_has_enough_memory(tmp_path):
     async with backlog_cluster(tmp_path, [[1], [2], [2]], 2) as nodes:
         nodes[1].node.maintenance.memory.bytes_max = 100 * LIMIT_BYTES
@@ -195,7 +205,7 @@ async def test_an_eventual_query_waits_for_a_backlog_that_fits(tmp_path):
     async with backlog_cluster(tmp_path, [[1]]) as nodes:
         nodes[1].node.maintenance.memory.bytes_max = 100 * LIMIT_BYTES
         await nodes.alter(STREAM)
-        assert await nodes.count(Consistency(level=ConsistencyLevel.EVENTUAL)) == BATCH_COUNT * BATCH_RECORDS
+        assert await nodes.count(EVENTUAL) == BATCH_COUNT * BATCH_RECORDS
         assert not nodes.history(1, "s").published
 
 
