@@ -16,6 +16,8 @@ from typing import TypeVar
 
 import anyio.to_thread
 
+from oscompat.directory_guard import DirectoryReplacedError
+
 from .clock import Clock, LoopClock
 from .configuration import Configuration, Peer, decode_configuration
 from .core.codec import (
@@ -111,6 +113,8 @@ class RaftHost:
     - `on_installing(group, leader)`: the leader's snapshot is about to replace the group's files. This is awaited
       before the download, and again before the snapshot takes effect. If it raises RaftError, the snapshot is not
       installed and is fetched again later.
+
+    `check_directory` raises DirectoryReplacedError if `directory` is no longer the one that the node has locked.
     """
 
     def __init__(  # noqa: PLR0913 - all but three are optional
@@ -124,6 +128,7 @@ class RaftHost:
         on_failure: Callable[[GroupId | None, Exception], None] | None = None,
         dependencies: HostDependencies | None = None,
         select_engine: Callable[[GroupId], Engine] = select_native,
+        check_directory: Callable[[], None] = lambda: None,
     ) -> None:
         dependencies = dependencies or HostDependencies()
         settings = settings or RaftSettings()
@@ -133,6 +138,7 @@ class RaftHost:
         self.bad_message_count = 0
         self._disk = disk
         self._directory = directory
+        self._check_directory = check_directory
         self._self = peer
         self._peers = peers
         self._select_engine = select_engine
@@ -573,6 +579,7 @@ class RaftHost:
     def _write(self, jobs: Sequence[WriterJob]) -> None:
         completions = self._log_writer.write_round(jobs)
         if completions:
+            self._check_directory()  # Writes to an open file also succeed after it was deleted.
             self._post(lambda: self._deliver(completions))
 
     def _write_checkpoints(self, jobs: Sequence[BackgroundJob]) -> None:
@@ -610,7 +617,8 @@ class RaftHost:
         if self._failure is not None:
             return
         self._failure = error
-        logger.critical("All Raft groups stop because a disk operation on the log failed.", exc_info=error)
+        if not isinstance(error, DirectoryReplacedError):  # The owner of the directory reports that.
+            logger.critical("All Raft groups stop because a disk operation on the log failed.", exc_info=error)
         self._stopped.set()
         for group in self._groups.values():
             group.abandon()

@@ -10,16 +10,17 @@ an event loop on its own thread. Methods can be called from any thread, and bloc
 parameters of the HTTP API, and return Arrow tables that are held entirely in memory.
 """
 
+import asyncio
 import atexit
 import logging
 import os
 import threading
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import anyio
 import anyio.from_thread
@@ -39,8 +40,10 @@ from gateway.materialized.statements import parse_view_statement
 from gateway.sql.errors import SqlEndedError, SqlMissingError
 from gateway.sql.service import SqlService
 from gateway.strict_mode import check_metadata, make_strict, parse_strict
+from oscompat.directory_guard import DirectoryGuard, guard_current_thread
 from raft.errors import DirectoryLockedError, SingleMemberOnlyError
 from raft.interfaces import GroupId
+from raft.tasks import start_task
 from sharding.api.buffers import Ack, Flushed
 from sharding.api.consistency import LINEARIZABLE, Consistency
 from sharding.api.streams import LeaseResult, ResultMetadata, SplitDescription, StreamApi, WatermarkDescription
@@ -58,6 +61,7 @@ from store.inspection.topic_warnings import warnings_metadata
 from store.model.queries import AggregateQuery, EventsQuery
 
 from .assembly.copy_detection import warn_if_copied
+from .assembly.directory_watch import start_directory_watch
 from .assembly.environment import Environment, wall_ms
 from .assembly.wiring import NodeAssembly, open_directory, wire_node
 from .config.container import fit_settings_to_container, guard_workers
@@ -80,8 +84,17 @@ __all__ = ["Database", "Record", "open", "open_async"]
 
 T = TypeVar("T")
 
-# The open databases with their settings, by process id and data directory. A forked child cannot use its parent's.
-_open_databases: dict[tuple[int, Path], tuple[Database, Settings]] = {}
+log = logging.getLogger("timesplit")
+
+
+class _OpenDatabase(NamedTuple):
+    database: Database
+    settings: Settings
+    guard: DirectoryGuard
+
+
+# The open databases by process id and data directory. A forked child cannot use its parent's.
+_open_databases: dict[tuple[int, Path], _OpenDatabase] = {}
 
 
 def open(path: str | Path, *, settings: Settings | None = None, reuse: bool = False) -> Database:  # noqa: A001 - the name is timesplit.open
@@ -93,15 +106,19 @@ def open(path: str | Path, *, settings: Settings | None = None, reuse: bool = Fa
     `settings` are those of `timesplit serve`. The settings for addresses, logging and tracing are ignored. With
     `reuse`, a database that this process already has open is returned, so that a notebook's cell can run again.
 
+    A database stops if its directory is removed, renamed or replaced, and its methods then raise DataDirectoryError.
+    The path can be opened again at once.
+
     Raises DataDirectoryError if the directory is damaged, has an unknown format, is in use, or belongs to a cluster.
     """
+    _close_displaced_databases()
     key = os.getpid(), Path(path).resolve()
     try:
         return _open(path, settings or Settings(), key)
     except DataDirectoryError as error:
         if not isinstance(error.__cause__, DirectoryLockedError) or (found := _open_databases.get(key)) is None:
             raise
-    database, first_settings = found
+    database, first_settings, _ = found
     if not reuse:
         raise DataDirectoryError(
             f"This process already has the database in {path} open. Close it first, or get it with"
@@ -112,20 +129,30 @@ def open(path: str | Path, *, settings: Settings | None = None, reuse: bool = Fa
     return database
 
 
+def _close_displaced_databases() -> None:
+    """Close the databases whose directories are gone, so that both their old and their new paths can be opened."""
+    for (process_id, _), (database, _, guard) in list(_open_databases.items()):
+        if process_id == os.getpid() and guard.find_error() is not None:
+            with suppress(RecordsLostError):  # The node has logged it, and it does not concern the next database.
+                database.close()
+
+
 def _open(path: str | Path, settings: Settings, key: tuple[int, Path]) -> Database:
-    node_settings, warnings = fit_settings_to_container(replace(settings, data=str(path)))
+    # The program may change its working directory at any time.
+    node_settings, warnings = fit_settings_to_container(replace(settings, data=str(Path(path).absolute())))
     for text in warnings:
-        logging.getLogger("timesplit").warning("%s", text)
+        log.warning("%s", text)
     node_settings = fit_settings_to_memory(node_settings, read_memory_limit())
     guard_workers(node_settings)
     with ExitStack() as stack:
         portal = stack.enter_context(anyio.from_thread.start_blocking_portal("asyncio", {"use_uvloop": True}))
+        portal.call(guard_current_thread)
         core = portal.call(_start_core, node_settings)
         stack.callback(portal.call, core.close)
         stack.callback(_open_databases.pop, key, None)
         # pop_all comes last, because it makes the database responsible for closing.
         database = Database(_EmbeddedNode(portal, core, stack.pop_all()))
-        _open_databases[key] = database, settings
+        _open_databases[key] = _OpenDatabase(database, settings, core.guard)
         return database
     raise AssertionError("The exit stack suppressed an exception.")
 
@@ -148,7 +175,7 @@ class _EmbeddedNode:
         self._portal = portal
         self._core = core
         self._closing: ExitStack | None = closing
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         # If the program does not close the database, this commits buffered records and saves a log replay at the next
         # start.
         atexit.register(self.close)
@@ -158,11 +185,11 @@ class _EmbeddedNode:
         return EmbeddedSync(self._call, self._core.node.sync, self._core.assembly.uplink)
 
     def close(self) -> None:
-        with self._lock:
+        with self._lock:  # A second caller waits, because it may want to open the directory next.
             closing, self._closing = self._closing, None
-        if closing is not None:
-            atexit.unregister(self.close)
-            closing.close()
+            if closing is not None:
+                atexit.unregister(self.close)
+                closing.close()
 
     def create_topic(self, spec: NewTopic) -> Topic:
         return self._call(lambda: self._core.create_topic(spec))
@@ -220,11 +247,22 @@ class _EmbeddedNode:
         return self._call(lambda: self._core.seal(topic, at_least_ms))
 
     def _call(self, work: Callable[[], Awaitable[T]]) -> T:
-        if self._closing is None:
+        if self._closing is None and not self._core.is_displaced:
             raise ClosedError("The database is closed.")
+        self._check_directory()
         if self._core.failures:
             raise NodeFailedError(str(self._core.failures[0])) from self._core.failures[0]
-        return self._portal.call(work)
+        try:
+            return self._portal.call(work)
+        finally:
+            self._check_directory()  # This is the cause of any failure or rejection in the meantime.
+
+    def _check_directory(self) -> None:
+        if (error := self._core.guard.find_error()) is not None:
+            raise DataDirectoryError(
+                f"{error} This database has stopped without writing to that path again. Open a new one with"
+                " timesplit.open()."
+            ) from error
 
 
 @dataclass(slots=True)
@@ -237,6 +275,17 @@ class _Core:
     views: MaterializedViews
     failures: list[Exception]
     is_strict: bool
+    is_displaced: bool = False
+    """Whether the directory was gone when the node stopped."""
+    _directory_watch: asyncio.Task[None] = field(init=False)
+    _stopping: asyncio.Task[None] | None = None
+
+    def __post_init__(self) -> None:
+        self._directory_watch = start_directory_watch(self.guard, self._on_directory_replaced)
+
+    @property
+    def guard(self) -> DirectoryGuard:
+        return self.assembly.directory.guard
 
     @property
     def node(self) -> Node:
@@ -339,6 +388,21 @@ class _Core:
 
     async def close(self) -> None:
         """Stop the node. Raises RecordsLostError if buffered records could not be committed."""
+        await self._begin_stop()
+
+    def _on_directory_replaced(self, _error: Exception) -> None:
+        self._begin_stop()
+
+    def _begin_stop(self) -> asyncio.Task[None]:
+        if self._stopping is None:
+            self._stopping = start_task("stop the database", self._stop(), expected=(RecordsLostError,))
+        return self._stopping
+
+    async def _stop(self) -> None:
+        self._directory_watch.cancel()
+        if (error := self.guard.find_error()) is not None:
+            self.is_displaced = True
+            log.warning("%s Its database has stopped.", error)
         before = self.node.buffers.state().lost_records
         try:
             await self.assembly.close()

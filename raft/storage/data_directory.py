@@ -20,12 +20,15 @@ import json
 import os
 import uuid
 from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 import msgspec
+
+from oscompat.directory_guard import DirectoryGuard
 
 from ..configuration import Peer
 from ..errors import DataDirectoryError, DirectoryLockedError, ForeignDirectoryError, UnknownFormatError
@@ -51,7 +54,7 @@ class NodeFile(msgspec.Struct, frozen=True, kw_only=True):
 class DataDirectory:
     """A data directory that this process has locked until `close`.
 
-    `is_new_cluster` means that opening it created a new cluster.
+    `is_new_cluster` means that opening it created a new cluster. `guard` knows whether `path` still leads to it.
     """
 
     path: str
@@ -60,6 +63,7 @@ class DataDirectory:
     cluster_id: str
     format: int
     lock_descriptor: int
+    guard: DirectoryGuard
     founders: tuple[Peer, ...]
     is_new_cluster: bool = False
 
@@ -68,6 +72,7 @@ class DataDirectory:
         return Peer(self.node_id, self.disk_id)
 
     def close(self) -> None:
+        self.guard.close()
         os.close(self.lock_descriptor)
 
     def __enter__(self) -> Self:
@@ -91,17 +96,19 @@ def open_data_directory(
     """
     path = str(Path(path).absolute())
     LocalDisk().make_directory(path)
-    descriptor = _lock(f"{path}/{LOCK_NAME}")
-    try:
+    lock_path = f"{path}/{LOCK_NAME}"
+    with ExitStack() as undo:
+        descriptor = _lock(lock_path)
+        undo.callback(os.close, descriptor)
+        guard = DirectoryGuard.register(lock_path, descriptor)
+        undo.callback(guard.close)
         finish_swap(Path(path))
         node = _read_or_initialize(path, node_id, release)
         is_new_cluster = bootstraps_alone and not node.cluster_id
         if is_new_cluster:
             node = _bootstrap_alone(path, node)
-    except BaseException:
-        os.close(descriptor)
-        raise
-    return replace(_make_directory_handle(path, node, descriptor), is_new_cluster=is_new_cluster)
+        undo.pop_all()
+    return replace(_make_directory_handle(path, node, descriptor, guard), is_new_cluster=is_new_cluster)
 
 
 def read_node_file(path: str) -> NodeFile:
@@ -143,12 +150,14 @@ def _note(directory: DataDirectory, cluster_id: str, founders: Sequence[Peer]) -
         founders=tuple(founders),
     )
     write_node_file(directory.path, node)
-    return _make_directory_handle(directory.path, node, directory.lock_descriptor)
+    return _make_directory_handle(directory.path, node, directory.lock_descriptor, directory.guard)
 
 
-def _make_directory_handle(path: str, node: NodeFile, descriptor: int) -> DataDirectory:
+def _make_directory_handle(path: str, node: NodeFile, descriptor: int, guard: DirectoryGuard) -> DataDirectory:
     peer = Peer(NodeId(node.node_id), node.disk_id)
-    return DataDirectory(path, peer.node_id, node.disk_id, node.cluster_id, node.format, descriptor, node.founders)
+    return DataDirectory(
+        path, peer.node_id, node.disk_id, node.cluster_id, node.format, descriptor, guard, node.founders
+    )
 
 
 def _lock(path: str) -> int:

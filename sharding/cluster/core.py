@@ -70,6 +70,8 @@ class NodeSettings:
     super_users: Collection[Principal] = ()
     release: Release = CURRENT_RELEASE
     persist_format: PersistFormat | None = None
+    check_directory: Callable[[], None] = lambda: None
+    """Raises DirectoryReplacedError if `folder` is no longer the directory that the node has locked."""
     is_worker: bool = False
     is_read_only: bool = False
     """Whether the Raft host is `raft.read_only.ReadOnlyHost`. The node then starts nothing that changes its data."""
@@ -107,6 +109,7 @@ class ClusterCore:
             get_format=lambda: self.catalog.format,
             is_read_only=settings.is_read_only,
             logger=logger,
+            check_directory=settings.check_directory,
         )
         self.event_history = ClusterEventHistory(self.catalog, rpc, now_ms=now_ms)
         self.router = Router(

@@ -15,6 +15,7 @@ from typing import Final
 
 import msgspec
 
+from oscompat.directory_guard import DirectoryReplacedError
 from raft.configuration import Peer
 from raft.errors import RaftError
 from raft.tasks import start_task
@@ -140,6 +141,10 @@ class Router:
 
         Raises: ClosingError. The future may fail with NotLeaderError, ClosingError or an error from the leader.
         """
+        try:
+            self._rpc.check_directory()  # The command might declare files lost that are only out of reach.
+        except DirectoryReplacedError as error:
+            raise ClosingError(f"The node is shutting down. {error}") from error
         shard = self._find_shard(shard_id)
         first_attempt = shard.submit(command) if shard is not None and shard.is_leader else None
         return self._spawn(self._submit(shard_id, command, timeout_ms, first_attempt, may_repeat=may_repeat))

@@ -11,6 +11,7 @@ from dataclasses import KW_ONLY, dataclass, replace
 from functools import cached_property
 from typing import Any, Generic, Protocol, TypeVar, cast
 
+from oscompat.directory_guard import DirectoryReplacedError
 from raft.configuration import Peer
 from raft.errors import CallRefusedError, PeerUnreachableError
 from raft.formats import FIRST_ROLLING_FORMAT
@@ -95,7 +96,11 @@ class CallFailedError(ShardingError):
 
 
 class Rpc:
-    """Sends and serves one node's calls. `peers` is None on a standalone node, which can call only itself."""
+    """Sends and serves one node's calls. `peers` is None on a standalone node, which can call only itself.
+
+    No request or response leaves a node whose `check_directory` raises DirectoryReplacedError, because the node might
+    report files as missing that it has only looked for in the wrong place.
+    """
 
     def __init__(
         self,
@@ -105,8 +110,10 @@ class Rpc:
         get_format: Callable[[], int],
         is_read_only: bool,
         logger: logging.Logger,
+        check_directory: Callable[[], None] = lambda: None,
     ) -> None:
         self.node_id = node_id
+        self.check_directory = check_directory
         self.is_standalone = peers is None
         self._peers = peers
         self._get_format = get_format
@@ -185,7 +192,12 @@ class Rpc:
                 raise CallRefusedError(
                     "NotReplicatedHereError", "This node has started without a quorum and is read-only."
                 )
-            return await respond(caller.node_id, body)
+            response = await respond(caller.node_id, body)
+            try:
+                self.check_directory()
+            except DirectoryReplacedError as error:
+                raise CallRefusedError(type(error).__name__, str(error)) from error
+            return response
 
         if self._peers is not None:
             self._peers.serve(call.kind, check_and_respond)
@@ -199,6 +211,9 @@ class Rpc:
             message = f"The request to node {node_id} needs data format {call.min_format}. Upgrade all nodes."
             raise CallFailedError(message, is_rejected=True)
         try:
+            self.check_directory()
             return await self._peers.call(NodeId(node_id), call.kind, body, timeout_ms or call.timeout_ms)
+        except DirectoryReplacedError as error:
+            raise CallFailedError(error, is_rejected=True) from error
         except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
             raise CallFailedError(error) from error

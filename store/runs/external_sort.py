@@ -99,7 +99,7 @@ class SortedChunk:
         import pyarrow as pa
 
         options = pa.ipc.IpcWriteOptions(compression="lz4", use_threads=False)
-        with pa.OSFile(str(path), "wb") as file, pa.ipc.new_file(file, batch.schema, options=options) as writer:
+        with path.open("wb") as file, pa.ipc.new_file(file, batch.schema, options=options) as writer:
             for start in range(0, batch.num_rows, self._piece_rows):
                 writer.write_batch(batch.slice(start, self._piece_rows))
 

@@ -19,6 +19,13 @@ ROOMY_DISK = DiskSpace(100 * GIB, 90 * GIB)
 TMPFS = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 
+class FakeGuard:
+    """An `oscompat.directory_guard.DirectoryGuard` of a directory that stays in its place."""
+
+    def check(self) -> None: ...
+    def find_error(self) -> None: ...
+
+
 @dataclass(frozen=True, slots=True)
 class FakeDataDirectory:
     """A `raft.storage.data_directory.DataDirectory` without a lock and without `node.json`."""
@@ -28,6 +35,7 @@ class FakeDataDirectory:
     disk_id: str
     cluster_id: str = ""
     founders: tuple[Peer, ...] = ()
+    guard = FakeGuard()
 
     @property
     def peer(self) -> Peer:

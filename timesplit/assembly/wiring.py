@@ -104,6 +104,10 @@ class NodeAssembly:
     async def close(self) -> None:
         """Commit buffered records, save checkpoints, transfer leadership, close files and unlock the directory."""
         try:
+            if isinstance(self.host, RaftHost) and self.directory.guard.find_error() is not None:
+                # Nothing can be saved any more, so nothing is waited for.
+                await self.host.abandon()
+                await self.node.buffers.close()
             if self.queries is not None:
                 await self.queries.close()
             await self.node.close()
@@ -164,6 +168,7 @@ def _make_host(settings: Settings, environment: Environment) -> RaftHost | ReadO
         on_failure=environment.on_failure,
         dependencies=environment.raft,
         select_engine=lambda group_id: Engine(settings.meta_engine) if group_id == CATALOG_SHARD else Engine.NATIVE,
+        check_directory=environment.directory.guard.check,
     )
 
 
@@ -214,6 +219,7 @@ def _make_node_settings(settings: Settings, environment: Environment) -> NodeSet
         is_worker=settings.workers > 1,
         is_read_only=is_read_only,
         persist_format=None if is_read_only else persist_format,
+        check_directory=directory.guard.check,
     )
 
 

@@ -5,8 +5,8 @@ the node is registered, has loaded the catalog, and every local replica has a le
 unless its shard is permanently lost. A restarted member that finds no quorum serves reads from its own files meanwhile,
 without being ready, and starts again when other nodes appear (`isolation`).
 
-Exit codes: 0 after SIGTERM or Ctrl-C, 1 for an internal error, 3 for an unusable data directory, and 4 if a listener
-cannot open.
+Exit codes: 0 after SIGTERM or Ctrl-C, 1 for an internal error, 3 for a data directory that is unusable or was
+replaced, and 4 if a listener cannot open.
 """
 
 import asyncio
@@ -24,6 +24,7 @@ from pathlib import Path
 import anyio
 
 from gateway.http.health_reason import Reason
+from oscompat.directory_guard import DirectoryReplacedError, guard_current_thread, release_current_thread
 from oscompat.threads import BusyClock
 from raft.errors import DataDirectoryError as RaftDirectoryError
 from raft.errors import FormatRefusedError, UnknownFormatError
@@ -41,6 +42,7 @@ from store.limits.heap import limit_freed_memory
 from store.limits.open_files import raise_open_files_limit
 
 from ..assembly.copy_detection import warn_if_copied
+from ..assembly.directory_watch import start_directory_watch
 from ..assembly.environment import Environment
 from ..assembly.foreign_clusters import foreign_cluster_reasons, probe_missing_nodes
 from ..assembly.peering import PeerAddresses, Peering, needs_peer_listener, open_peering
@@ -84,7 +86,10 @@ def serve(
     logs.configure_logging(settings, is_worker=bool(shared.siblings))
     for text in warnings:
         log.warning("%s", text)
-    anyio.run(_serve, settings, shared, is_peer_given, backend_options={"use_uvloop": True})
+    try:
+        anyio.run(_serve, settings, shared, is_peer_given, backend_options={"use_uvloop": True})
+    finally:
+        release_current_thread()
     return 0
 
 
@@ -94,7 +99,7 @@ async def _serve(settings: Settings, shared: SharedSockets, is_peer_given: bool)
     must_stop = anyio.Event()
 
     def on_failure(group_id: GroupId | None, error: Exception) -> None:
-        if not isinstance(error, FormatRefusedError | CriticalTaskError):
+        if not isinstance(error, FormatRefusedError | CriticalTaskError | DirectoryReplacedError):
             log.critical("%s failed: %r", "The disk" if group_id is None else f"Raft group {group_id}", error)
         failure.append(error)
         must_stop.set()
@@ -105,6 +110,7 @@ async def _serve(settings: Settings, shared: SharedSockets, is_peer_given: bool)
         try:
             watch, is_read_only, peer_addresses = IsolationWatch(), False, PeerAddresses()
             while not must_stop.is_set():
+                guard_current_thread()  # Each mode locks the directory anew.
                 resources = _NodeResources(
                     settings,
                     on_failure,
@@ -124,6 +130,12 @@ async def _serve(settings: Settings, shared: SharedSockets, is_peer_given: bool)
         except Exception as error:  # noqa: BLE001 - raised again below, without the ExceptionGroup
             errors.append(error)
         signals.cancel_scope.cancel()
+    for error in failure:
+        if isinstance(error, DirectoryReplacedError):  # Any other failure is a consequence of this one.
+            raise DataDirectoryError(
+                f"{error} The node has stopped without writing to that path again. Put the original directory back"
+                ' and start the node, or see "The data directory was removed or replaced" in the manual.'
+            ) from error
     if failure:
         for error in errors:
             log.error("Stopped with: %r", error)  # a consequence of the failure, which is raised below
@@ -266,6 +278,7 @@ class _NodeResources:
         self._peering: Peering | None = None
         self._assembly: NodeAssembly | None = None
         self._prober: asyncio.Task[None] | None = None
+        self._directory_watch: asyncio.Task[None] | None = None
 
     @property
     def peer_addresses(self) -> PeerAddresses:
@@ -280,6 +293,7 @@ class _NodeResources:
         is_member = bool(settings.members or settings.join)
         may_bootstrap = not is_member and not self._has_running_workers
         directory = self._directory = open_directory(settings, may_bootstrap=may_bootstrap)
+        self._directory_watch = start_directory_watch(directory.guard, partial(on_failure, None))
         if not is_member and not directory.cluster_id:
             raise DataDirectoryError(
                 f"{directory.path} is empty while the other workers are still running, so no new cluster is created."
@@ -325,13 +339,17 @@ class _NodeResources:
 
     async def hand_over(self) -> None:
         """Transfer leadership to other nodes while continuing to serve clients."""
-        if self._assembly is not None:
+        if self._assembly is not None and self._assembly.directory.guard.find_error() is None:
             await self._assembly.node.hand_over()
 
     async def close(self) -> None:
-        if self._prober is not None:
-            self._prober.cancel()
-            await asyncio.wait([self._prober])
+        for task in (self._prober, self._directory_watch):
+            if task is not None:
+                task.cancel()
+                await asyncio.wait([task])
+        # The node may have stopped for a consequence of this before the watch noticed it.
+        if self._directory is not None and (error := self._directory.guard.find_error()) is not None:
+            self._on_failure(None, error)
         if self._assembly is not None:
             await self._assembly.close()
             return

@@ -8,6 +8,9 @@ import msgspec
 
 from ..config.settings import Settings
 
+REPLACED_LINE = b"directory replaced\n"
+"""A worker's last line of output if it stops because its data directory was removed, renamed or replaced."""
+
 
 class WorkerHandoff(msgspec.Struct, frozen=True, kw_only=True):
     """Sent as one line of JSON on the worker's standard input, which stays open while the supervisor lives."""

@@ -8,9 +8,11 @@ from threading import Thread
 
 import msgspec
 
+from oscompat.directory_guard import DirectoryReplacedError
+
 from ..config.container import guard_workers
 from ..errors import TimesplitError
-from ..server.worker_handoff import WorkerHandoff, open_shared_sockets
+from ..server.worker_handoff import REPLACED_LINE, WorkerHandoff, open_shared_sockets
 
 
 def main() -> int:
@@ -24,6 +26,8 @@ def main() -> int:
         return serve(handoff.settings, is_peer_given=True, shared=open_shared_sockets(handoff))
     except TimesplitError as error:
         print(f"timesplit: node {handoff.settings.node_id}: {error}", file=sys.stderr)  # noqa: T201 - its log may be closed
+        if isinstance(error.__cause__, DirectoryReplacedError):
+            os.write(sys.stdout.fileno(), REPLACED_LINE)
         return error.exit_code
 
 

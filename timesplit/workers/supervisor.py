@@ -27,7 +27,7 @@ from ..config.kafka_listeners import parse_listeners
 from ..config.memory import fit_settings_to_memory, read_memory_limit
 from ..config.settings import Settings, parse_address
 from ..observability import logs
-from ..server.worker_handoff import WorkerHandoff
+from ..server.worker_handoff import REPLACED_LINE, WorkerHandoff
 from .layout import make_worker_settings
 
 POLL_INTERVAL_S: Final = 0.02
@@ -110,13 +110,21 @@ class Supervisor:
             await starting[0].is_ready.wait()
 
     async def _keep_running(self, node: "NodeProcess") -> None:
-        """Run a worker and restart it with backoff whenever it exits. If it never became ready, stop all workers."""
+        """Run a worker and restart it with backoff whenever it exits.
+
+        Stop all workers if it never became ready, or if a restart would open another directory than it had.
+        """
         pause_s = RESTART_PAUSE_S
         if node is not self._nodes[0]:
             await _wait_for_node_file(self._nodes[0].folder)
         while True:
             began_s = time.monotonic()
             code = await node.run(do_others_serve=any(one.is_ready.is_set() for one in self._nodes))
+            if node.has_lost_directory:
+                log.critical("Stopping all nodes, because the data directory of node %d is gone.", node.node_id)
+                self._codes.append(code)
+                self._is_stopping.set()
+                return
             if node.is_restarting:
                 node.is_restarting, pause_s = False, RESTART_PAUSE_S
                 continue
@@ -154,6 +162,7 @@ class NodeProcess:
         self.folder = handoff.settings.data
         self.is_ready = asyncio.Event()
         self.has_served = False
+        self.has_lost_directory = False
         self.is_restarting = False
         self._handoff = handoff
         self._process: asyncio.subprocess.Process | None = None
@@ -193,6 +202,8 @@ class NodeProcess:
                 if line == b"ready\n":
                     self.has_served = True
                     self.is_ready.set()
+                elif line == REPLACED_LINE:
+                    self.has_lost_directory = True
             return await process.wait()
         finally:
             self.is_ready.clear()

@@ -6,6 +6,7 @@ from uuid import UUID
 import anyio
 import pytest
 
+from oscompat.directory_guard import DirectoryReplacedError
 from raft.errors import CallRefusedError
 from raft.transport.rpc import CALL_HEADER, FAULT, TOO_MANY_CALLS, RpcFrameKind
 from sharding.errors import ClosingError, HandingOverError, NotLeaderError, ShardingError, UnknownTopicIdError
@@ -33,6 +34,23 @@ async def test_a_standalone_node_calls_itself_without_encoding_and_nobody_else()
         with pytest.raises(CallFailedError) as failure:
             await rpc.call_node(node_id, ECHO, 0)
         assert failure.value.is_rejected
+
+
+@pytest.mark.virtual_time
+async def test_a_node_whose_directory_was_replaced_sends_no_request_and_no_response():
+    def fail_check():
+        raise DirectoryReplacedError("The directory was replaced.")
+
+    async with RpcNetwork() as nodes:
+        healthy, displaced = nodes.make_rpc(1), nodes.make_rpc(2)
+        displaced.check_directory = fail_check
+        for rpc in (healthy, displaced):
+            rpc.serve(ECHO, echo)
+        with pytest.raises(CallFailedError, match="replaced") as unsent:
+            await displaced.call_node(1, ECHO, 0)
+        with pytest.raises(CallFailedError, match="replaced") as unanswered:
+            await healthy.call_node(2, ECHO, 0)
+    assert (unsent.value.is_rejected, unanswered.value.is_rejected) == (True, False)
 
 
 @pytest.mark.virtual_time

@@ -1,0 +1,187 @@
+"""A node whose data directory is removed, renamed or replaced stops, and leaves the new one alone."""
+
+import os
+import shutil
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+
+import anyio
+import pytest
+
+import timesplit
+from oscompat.directory_guard import DirectoryReplacedError, guard_current_thread, release_current_thread
+from sharding.cluster.catalog_commands import DeleteTopic
+from sharding.cluster.metadata_changes import CATALOG_SHARD
+from sharding.errors import ClosingError
+from sharding.runtime.subprocess_jobs import run_in_subprocess
+from sharding.topics.batch_builder import NewRecord
+from store.errors import JobError
+from store.jobs.pack_job import PackJob, WrittenPack
+from tests.support.polling import wait_until
+from tests.support.replacements import REPLACEMENTS, list_files, make_linked_directory
+from tests.support.server_process import NodeProcess
+from tests.support.server_workers import SupervisorProcess
+from timesplit.assembly import directory_watch
+from timesplit.assembly.wiring import open_directory
+from timesplit.errors import EXIT_DATA, DataDirectoryError, RecordsLostError
+
+CELL = """
+shutil.rmtree("./data", ignore_errors=True)
+database = timesplit.open("./data", reuse=True)
+database.create_topic("trades", schema={{"n": "long"}}, exist_ok=True)
+database.insert("trades", [{{"n": n}} for n in range({count})])
+"""
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = tmp_path_factory.mktemp("original")
+    with timesplit.open(path) as database:
+        database.create_topic("trades", schema={"n": "long"})
+        database.insert("trades", {"n": 1})
+    return path
+
+
+@pytest.fixture
+def data(original: Path, tmp_path: Path) -> Path:
+    """A directory with one record, and its copy `saved` beside it."""
+    path = make_linked_directory(tmp_path)
+    shutil.copytree(original, path, dirs_exist_ok=True)
+    shutil.copytree(original, tmp_path / "saved")
+    return path
+
+
+@pytest.fixture
+def no_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a database running after its directory is gone, so that only the guard protects the new one."""
+    monkeypatch.setattr(directory_watch, "CHECK_INTERVAL_S", 3_600)
+
+
+def replace(data: Path, name: str = "restored") -> None:
+    REPLACEMENTS[name](data, data.with_name("saved"))
+
+
+def read_numbers(path: Path) -> list[int]:
+    with timesplit.open(path) as database:
+        return database.events("trades")["n"].to_pylist()
+
+
+def test_a_cell_that_removes_and_opens_a_database_can_run_twice(tmp_path):
+    program = "import shutil, timesplit" + CELL.format(count=10) + CELL.format(count=20)
+    environment = {**os.environ, "PYTHONPATH": str(Path(timesplit.__file__).parents[1])}
+    result = subprocess.run(
+        [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+    )
+    assert (result.returncode, "Traceback" in result.stderr) == (0, False), result.stderr
+    assert sorted(read_numbers(tmp_path / "data")) == list(range(20))
+
+
+@pytest.mark.usefixtures("no_watch")
+@pytest.mark.parametrize("name", ["removed", "restored", "refilled", "symlink"])
+def test_a_database_rejects_each_use_and_closes_without_touching_the_new_directory(data, name):
+    with timesplit.open(data) as database:
+        database.insert("trades", {"n": 2})
+        replace(data, name)
+        before = list_files(data)
+        for use in (partial(database.insert, "trades", {"n": 3}), partial(database.seal, "trades"), database.topics):
+            with pytest.raises(DataDirectoryError, match=str(data)):
+                use()
+    assert list_files(data) == before
+    if name == "removed":
+        assert not data.exists()
+    else:
+        assert read_numbers(data) == [1]
+
+
+@pytest.mark.usefixtures("no_watch")
+def test_a_node_neither_acknowledges_nor_writes_nor_reports_losses_before_it_has_stopped(data):
+    with timesplit.open(data) as database:
+        portal, core = database._node._portal, database._node._core
+        database.insert("trades", {"n": 2})
+        replace(data)
+        before = list_files(data)
+        with pytest.raises(DirectoryReplacedError):
+            portal.call(anyio.to_thread.run_sync, (data / "packs").mkdir)
+        with pytest.raises(ClosingError, match="replaced"):
+            portal.call(core.node.remote.storage.cluster.router.submit, CATALOG_SHARD, DeleteTopic(bytes(16)))
+        record = NewRecord(b'{"n": 3}')
+        (outcome,), _ = portal.call(core.insert, "trades", [record], "quorum")
+        assert isinstance(outcome, Exception)
+    assert list_files(data) == before
+
+
+async def test_a_worker_process_does_not_write_to_the_new_directory(data):
+    guard_current_thread()
+    try:
+        with open_directory(timesplit.Settings(data=str(data))):
+            first = PackJob(folder=str(data / "first"), segments={}, topics=[])
+            await run_in_subprocess(first, list[WrittenPack], 60_000)
+            assert (data / "first").exists()
+            replace(data)
+            with pytest.raises(JobError, match="replaced"):
+                await run_in_subprocess(first, list[WrittenPack], 60_000)
+    finally:
+        release_current_thread()
+    assert not (data / "first").exists()
+
+
+def test_an_idle_database_stops_and_releases_its_renamed_directory_with_all_records(data):
+    with timesplit.open(data) as database:
+        database.insert("trades", {"n": 2})
+        replace(data, "renamed")
+        wait_until(database._node._core.guard._closed.is_set, what="the node has stopped")
+        assert read_numbers(data.with_name("old")) == [1, 2]
+        with pytest.raises(DataDirectoryError, match="renamed"):
+            database.topics()
+
+
+@pytest.mark.usefixtures("no_watch")
+def test_reuse_returns_a_new_database_after_a_restore(data):
+    with timesplit.open(data) as first:
+        first.insert("trades", {"n": 2})
+        replace(data)
+        with timesplit.open(data, reuse=True) as second:
+            second.insert("trades", {"n": 3})
+            first.close()
+            assert timesplit.open(data, reuse=True) is second
+    assert read_numbers(data) == [1, 3]
+
+
+@pytest.mark.usefixtures("no_watch")
+def test_closing_reports_the_buffered_records_that_could_not_be_stored(data):
+    with timesplit.open(data) as database:
+        database.alter_topic("trades", configs={"buffer.ms": "60000"})
+        database.insert("trades", {"n": 2}, ack="buffer")
+        replace(data)
+        before = list_files(data)
+        with pytest.raises(RecordsLostError, match="1 buffered"):
+            database.close()
+    assert list_files(data) == before
+
+
+def test_a_database_keeps_its_directory_when_the_working_directory_changes(data, tmp_path, monkeypatch):
+    (tmp_path / "elsewhere").mkdir()
+    monkeypatch.chdir(tmp_path)
+    with timesplit.open("data") as database:
+        monkeypatch.chdir("elsewhere")
+        database.insert("trades", {"n": 2})
+        assert database.seal("trades") is not None
+    assert list(Path().iterdir()) == []
+    assert read_numbers(data) == [1, 2]
+
+
+@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.system)])
+def test_a_server_exits_and_names_the_cause(data, workers):
+    server = SupervisorProcess(data, workers) if workers > 1 else NodeProcess(data)
+    server.start()
+    try:
+        server.post_json("/api/v1/topics/trades/records", {"records": [{"value": {"n": 2}}]})
+        before = list_files(data.with_name("saved"))
+        replace(data, "symlink")
+        assert server.process.wait(60) == EXIT_DATA
+    finally:
+        server.stop()
+    assert f"The data directory {data} was replaced" in server.log.read_text()
+    assert list_files(data) == before
