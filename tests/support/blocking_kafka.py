@@ -131,7 +131,7 @@ class BlockingKafka:
         return self._fetch(topic, partition, offset, wait_ms)[0]
 
     def _fetch(self, topic: str, partition: int, offset: int, wait_ms: int = 0) -> tuple[list[Record], int]:
-        """Return the records from `offset` on, and the offset after the last batch, which may be empty."""
+        """Return the records from `offset` on, and the offset after the last batch, which may cover a gap."""
         request = fetch_request(
             (topic, partition, offset), wait_ms=wait_ms, partition_bytes_max=4 << 20, bytes_max=4 << 20
         )
@@ -140,7 +140,9 @@ class BlockingKafka:
         data, end = found.records, offset
         if data:
             for position, header in split_batches(memoryview(data)):
-                rows += decode_records(memoryview(data)[position : position + header.length_bytes])
+                is_gap_marker = header.is_control and header.producer_id < 0
+                if not is_gap_marker:
+                    rows += decode_records(memoryview(data)[position : position + header.length_bytes])
                 end = header.last_offset + 1
         return [row for row in rows if row.offset >= offset], end
 
