@@ -12,6 +12,7 @@ import select
 import signal
 import struct
 import sys
+import threading
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -27,6 +28,7 @@ _LIMIT_CHANGE: Final = struct.Struct("=q")
 
 _watchdog_inputs: Final[list[IO[bytes]]] = []
 """The standard input of this process's watchdog, if it has one."""
+_limit_lock: Final = threading.Lock()
 
 
 def machine_bytes() -> int | None:
@@ -86,13 +88,14 @@ def adjust_memory_limit(change_bytes: int) -> None:
     """Raise or lower the limit set by `limit_memory`. A hard limit that the process was started with still applies."""
     for pipe in _watchdog_inputs:
         pipe.write(_LIMIT_CHANGE.pack(change_bytes))
-    limit, hard_limit = resource.getrlimit(resource.RLIMIT_DATA)
-    if not _watchdog_inputs and limit not in {resource.RLIM_INFINITY, hard_limit}:
-        limit += change_bytes
-        resource.setrlimit(
-            resource.RLIMIT_DATA,
-            (limit if hard_limit == resource.RLIM_INFINITY else min(limit, hard_limit), hard_limit),
-        )
+    with _limit_lock:
+        limit, hard_limit = resource.getrlimit(resource.RLIMIT_DATA)
+        if not _watchdog_inputs and limit not in {resource.RLIM_INFINITY, hard_limit}:
+            limit += change_bytes
+            resource.setrlimit(
+                resource.RLIMIT_DATA,
+                (limit if hard_limit == resource.RLIM_INFINITY else min(limit, hard_limit), hard_limit),
+            )
 
 
 @cache

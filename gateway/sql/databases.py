@@ -37,6 +37,12 @@ ROOM_STEPS: Final = 32
 """Setting a limit takes a millisecond, so it follows only changes of more than 1/32 of the room."""
 
 
+def get_stack_bytes() -> int:
+    """Return the size of a thread's stack."""
+    stack_bytes, _ = resource.getrlimit(resource.RLIMIT_STACK)
+    return STACK_BYTES if stack_bytes == resource.RLIM_INFINITY else stack_bytes
+
+
 class _Database:
     """A database that can open only the files in `folders`, and may spill into 1/`share` of the node's room."""
 
@@ -71,10 +77,8 @@ class Databases:
         """Ordered from least to most recently used."""
         self._use_counts = Counter[Sandbox]()
         self._lock = threading.Lock()
-        stack_bytes, _ = resource.getrlimit(resource.RLIMIT_STACK)
-        stack_bytes = STACK_BYTES if stack_bytes == resource.RLIM_INFINITY else stack_bytes
         # Linux counts untouched stacks against the memory bound, which is meant for the data of statements.
-        self._overhead_bytes = EMPTY_DATABASE_BYTES + (threads - 1) * stack_bytes
+        self._overhead_bytes = EMPTY_DATABASE_BYTES + (threads - 1) * get_stack_bytes()
 
     @contextmanager
     def connect(self, sandbox: Sandbox) -> Generator[duckdb.DuckDBPyConnection]:

@@ -157,6 +157,8 @@ class ResultStream(AsyncGenerator["pa.RecordBatch", None]):
         self._executor = executor
         if started.first.is_last:
             executor.close()
+        else:
+            executor.open_result()
 
     async def asend(self, value: None) -> pa.RecordBatch:
         return await self._rows.asend(value)

@@ -45,6 +45,8 @@ class SqlEngine:
         """The marks of each running statement, which may not have reached the worker yet."""
         self.connected: dict[object, QueryTicket] = {}
         """The ticket of each statement that runs or is connected to the worker, the least recently active first."""
+        self.open_results: set[object] = set()
+        """The statements that have returned their first rows, and continue when their client reads."""
         self._folder = folder
         self.settings = settings
         self._process: SqlProcess | None = None
@@ -70,8 +72,16 @@ class SqlEngine:
 
     def is_crowded(self) -> bool:
         """Return whether the worker may have too little memory left to start a statement."""
-        room_bytes = None if (process := self._process) is None else measure_room(process.pid)
-        return room_bytes is not None and room_bytes < min(START_BYTES, self.settings.memory_bytes // 2)
+        return self._lacks_room(min(START_BYTES, self.settings.memory_bytes // 2))
+
+    def lacks_room_for_rows(self) -> bool:
+        """Return whether a statement would exhaust the worker before it reaches DuckDB's own limit."""
+        return self._lacks_room(self.settings.memory_bytes)
+
+    def _lacks_room(self, size_bytes: int) -> bool:
+        process = self._process
+        room_bytes = None if process is None else measure_room(process.pid)
+        return room_bytes is not None and room_bytes < size_bytes
 
     def list_marks(self) -> list[tuple[str, object]]:
         """List the topics and marks of running statements, and with None those with erased rows on disk. Blocks."""

@@ -3,9 +3,12 @@
 from collections.abc import Generator
 from contextlib import contextmanager
 from enum import StrEnum
+from typing import Final
 
-from store.errors import InvalidQueryError
+from store.errors import InvalidQueryError, QueryTooLargeError
 from store.extras import describe_extra
+
+MORE_MEMORY: Final = "raise sql_memory_bytes, and memory_bytes_max to at least four times that"
 
 
 class SqlMissingError(Exception):
@@ -21,6 +24,10 @@ class SqlEndedError(Exception):
     def __init__(self, reason: str = "") -> None:
         reason = reason or "The SQL worker process has ended, because of this statement or a concurrent one"
         super().__init__(f"{reason}. Retry the query.")
+
+
+class SqlMemoryError(QueryTooLargeError):
+    """A statement has run out of memory in the SQL worker."""
 
 
 class SqlFault(StrEnum):

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 
@@ -28,8 +27,9 @@ from ..history.snapshots import release_snapshots
 from .column_hints import find_column_hint
 from .engine import SqlEngine
 from .error_hints import OWN_ERROR_MARK, find_error_hint
-from .errors import DuckDbError, SqlFault, reject_deep_statements
+from .errors import MORE_MEMORY, DuckDbError, SqlFault, SqlMemoryError, reject_deep_statements
 from .match_recognize_table import MatchTable
+from .open_results import make_room
 from .process import SqlConnection
 from .pushdown.rewriting import PushedTable
 from .worker_messages import BATCH_ROWS, CHUNK_BYTES, SPILL_LIMIT, Sandbox
@@ -38,10 +38,6 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 INTERRUPT_S: Final = 0.05
-IDLE_S: Final = 5.0
-MORE_MEMORY: Final = "raise sql_memory_bytes, and memory_bytes_max to at least four times that"
-RELEASE_S: Final = 0.1
-"""The time that the worker gets to free the memory of a closed connection."""
 ABANDON_S: Final = 10.0
 """How long DuckDB may take to react to an interrupt before the worker process is killed."""
 T = TypeVar("T")
@@ -104,8 +100,8 @@ class StatementExecutor:
         """
         try:
             async with asyncio.timeout(self._seconds_max), self._turns.take(self.ticket.user):
-                if not self.connection.is_used:
-                    await self._make_room()
+                if self.connection.is_used or self not in self._engine.open_results:
+                    await make_room(self._engine, self.ticket)
                 self._engine.connected.pop(self, None)
                 self._engine.connected[self] = self.ticket
                 result = await self._run_in_thread(step)
@@ -118,27 +114,14 @@ class StatementExecutor:
             self._engine.connected.pop(self, None)
         return result
 
-    async def _make_room(self) -> None:
-        """Close idle cursors of a user who has more statements in the worker, while they leave it no memory."""
-        while (
-            tickets := [one for one in self._engine.connected.values() if one.error is None]
-        ) and self._engine.is_crowded():
-            counts = Counter(one.user for one in tickets)
-            # While a statement runs, it is a more likely cause than a user's only cursor.
-            kept = max(counts[self.ticket.user], any(one.thread_count for one in tickets))
-            # An export is not idle between its batches, unless its user has more statements than can run at once.
-            read_since_s, running_max = anyio.current_time() - IDLE_S, self._turns.places.limit
-            idle = [one for one in tickets if not one.thread_count and counts[one.user] > kept]
-            idle = [one for one in idle if one.worked_s < read_since_s or counts[one.user] > running_max]
-            if not idle:
-                return
-            max(idle, key=lambda one: counts[one.user]).cancel(
-                QueryTooLargeError(
-                    "The query was stopped, because other users need the memory for SQL that it held. Keep fewer"
-                    f" cursors open, or {MORE_MEMORY}."
-                )
-            )
-            await asyncio.sleep(RELEASE_S)
+    def open_result(self) -> None:
+        """Note that the client decides when the statement continues, so that it may be stopped for its memory."""
+        self._engine.open_results.add(self)
+
+    def disconnect(self) -> None:
+        """Leave the worker, if the remaining steps do not need it."""
+        self.connection.close()
+        self._engine.connected.pop(self, None)
 
     async def _run_in_thread(self, step: Callable[[SqlConnection], T]) -> T:
         """Run a step in a thread. On cancellation, interrupt DuckDB and wait until the thread has finished."""
@@ -166,9 +149,9 @@ class StatementExecutor:
 
     def close(self) -> None:
         release_snapshots(self._snapshots)
-        self.connection.close()
+        self.disconnect()
         self._statement_marks.pop(self, None)
-        self._engine.connected.pop(self, None)
+        self._engine.open_results.discard(self)
         self._cancel_matches()
 
     def _cancel_matches(self) -> None:
@@ -191,9 +174,9 @@ class StatementExecutor:
                         f" use for the rest. Narrow the query, free disk space, or {MORE_MEMORY}."
                     ) from error
                 if error.fault is SqlFault.MEMORY:
-                    raise QueryTooLargeError(
+                    raise SqlMemoryError(
                         "The statement needs more memory than is available for SQL. Lists and the partitions of window"
-                        f" functions cannot spill to disk. Narrow the query, or {MORE_MEMORY}."
+                        f" functions cannot spill to disk. Narrow the query, close cursors, or {MORE_MEMORY}."
                     ) from error
                 if error.fault is SqlFault.SIZE:
                     raise QueryTooLargeError(message) from error

@@ -360,9 +360,12 @@ class SqlConnection:
 
         If only this connection was lost, other statements continue.
         """
-        if (channel := self._channel) is not None:
-            channel.process.wait_for_exit()
-        return SqlEndedError(channel.process.kill_reason if channel else "")
+        if (channel := self._channel) is None:
+            return SqlEndedError()
+        channel.process.wait_for_exit()
+        if channel.process.is_running:
+            return SqlEndedError("The SQL worker process has dropped the statement, as it does when it lacks memory")
+        return SqlEndedError(channel.process.kill_reason)
 
     def _serve_pull(self, pulls: FrameChannel[PullRows]) -> None:
         """Serve one pull request from the worker with the next batch of a streamed table's scan."""

@@ -59,7 +59,7 @@ from .draft_execution import (
     yield_batches,
 )
 from .engine import SqlEngine
-from .errors import reject_deep_statements
+from .errors import SqlMemoryError, reject_deep_statements
 from .execution import StatementExecutor, Table, read_chunk
 from .explain import add_scan_summary
 from .fields.attribute_types import NewAttributes
@@ -72,6 +72,7 @@ from .local_times import reject_local_times, reject_shifted_dates
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_date_columns
+from .open_results import make_room_for_retry
 from .overlays import Overlay
 from .parameter_types import apply_hint
 from .parser import CHARACTERS_MAX, SqlParser
@@ -161,10 +162,18 @@ class SqlService:
         Raises: InvalidQueryError, QueryTooLargeError, TimedOutError, ForbiddenError, SqlMissingError, and any error of
         a query on one of the statement's topics.
         """
-        start = partial(
+        attempt = partial(
             self._start_statement, text, parameters, requester, dialect, step_zone=step_zone, overlays=overlays or {}
         )
         ticket = get_ticket()
+
+        async def start(*, is_exhaustive: bool = False) -> BatchedResult:
+            try:
+                return await attempt(is_exhaustive=is_exhaustive)
+            except SqlMemoryError:
+                if not await make_room_for_retry(self._engine, ticket):
+                    raise
+            return await attempt(is_exhaustive=is_exhaustive)
 
         async def begin() -> BatchedResult:
             try:
@@ -420,6 +429,7 @@ class SqlService:
 
         if (rows := try_collect_rows(plan, bound, scan)) is None:
             batches = ResultStream(await executor.run(start), executor, check_access)
+            executor.disconnect()
         else:
             executor.ticket.check()
             executor.close()

@@ -12,6 +12,7 @@ sandbox (`databases.py`), and can neither load extensions nor reach the network.
 from __future__ import annotations
 
 import os
+import re
 import socket
 import sys
 import threading
@@ -24,16 +25,17 @@ from typing import Any, Final, assert_never, cast
 import duckdb
 import pyarrow as pa
 
-from oscompat.memory import limit_memory
+from oscompat.memory import adjust_memory_limit, limit_memory
 from oscompat.processes import exit_with_launcher
 from store.limits.open_files import raise_open_files_limit
 from store.limits.pandas_blocker import block_pandas
 
 from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
 from .arrow_export import export_result
-from .databases import Databases
+from .databases import Databases, get_stack_bytes
 from .errors import SqlFault
 from .parameters import decode_parameter
+from .worker_heap import WorkerHeap
 from .worker_messages import (
     ACCEPT_FLAG,
     ACCEPTED,
@@ -70,6 +72,24 @@ FAULTS: Final[Mapping[str, SqlFault]] = {
     "FATAL Error": SqlFault.OWN,
 }
 """Error categories by the prefix of DuckDB's message. All other errors are blamed on the statement."""
+STREAM_SHORTAGE: Final = re.compile(
+    r"Invalid Input Error: (exporting a|reading the) stream .* failed: .*(MemoryError|SystemError|Out of memory)"
+)
+"""A failed allocation in `PulledTable`. Python raises SystemError if it has no memory for a function's frame."""
+CONNECTION_STACK_BYTES: Final = get_stack_bytes() if sys.platform == "linux" else 0
+"""Linux counts the untouched stack of a connection's thread against the limit, which is meant for data."""
+
+
+def _pin_folder(folder: Path) -> Path | None:
+    """Return a path to the folder that cannot lead into another data directory, or None if it is already gone.
+
+    DuckDB creates its files in native code, which `oscompat.directory_guard` does not see.
+    """
+    try:
+        os.chdir(folder.parent)
+    except OSError:
+        return None
+    return Path(folder.name)
 
 
 def main(folder: Path, memory_mib: int, threads: int, control: socket.socket, flags: Sequence[str]) -> None:
@@ -77,9 +97,10 @@ def main(folder: Path, memory_mib: int, threads: int, control: socket.socket, fl
     exit_with_launcher()
     raise_open_files_limit()
     spill_folder = next((Path(one.removeprefix(SPILL_OPTION)) for one in flags if one.startswith(SPILL_OPTION)), None)
-    databases = Databases(folder, memory_mib, threads, spill_folder)
+    databases = Databases(folder, memory_mib, threads, spill_folder and _pin_folder(spill_folder))
     limit_memory(int(memory_mib * MIB * (1 + VALUES_SHARE)))
     connections: dict[int, duckdb.DuckDBPyConnection] = {}
+    heap = WorkerHeap(threads)
     control.settimeout(None)
     while True:
         command, ends, _, _ = socket.recv_fds(control, CONTROL_MESSAGE.size, 2)
@@ -95,15 +116,32 @@ def main(folder: Path, memory_mib: int, threads: int, control: socket.socket, fl
             with suppress(OSError):  # The node may already have closed the connection.
                 request_socket.send(ACCEPTED)
         try:
-            serve = partial(_serve, databases, connections, number, request_socket, pull_socket)
-            threading.Thread(target=serve, name=f"connection {number}", daemon=True).start()
+            _start_thread(partial(_serve, databases, heap, connections, number, request_socket, pull_socket), number)
         except (MemoryError, RuntimeError):  # Other statements are using all of the memory.
             request_socket.close()
             pull_socket.close()
 
 
+def _start_thread(serve: Callable[[], None], number: int) -> None:
+    """Start the thread of a connection, and raise the memory limit by its stack for as long as it runs."""
+
+    def run() -> None:
+        try:
+            serve()
+        finally:
+            adjust_memory_limit(-CONNECTION_STACK_BYTES)
+
+    adjust_memory_limit(CONNECTION_STACK_BYTES)
+    try:
+        threading.Thread(target=run, name=f"connection {number}", daemon=True).start()
+    except BaseException:
+        adjust_memory_limit(-CONNECTION_STACK_BYTES)
+        raise
+
+
 def _serve(
     databases: Databases,
+    heap: WorkerHeap,
     connections: dict[int, duckdb.DuckDBPyConnection],
     number: int,
     request_socket: socket.socket,
@@ -119,8 +157,10 @@ def _serve(
             with databases.connect(sandbox) as cursor:
                 connections[number] = cursor
                 try:
-                    is_open = SqlSession(cursor, requests, pull_socket, partial(databases.close_idle, 0)).serve()
+                    free_memory = partial(databases.close_idle, 0)
+                    is_open = SqlSession(cursor, requests, pull_socket, free_memory).serve(heap, number)
                 finally:
+                    heap.note_result(number, is_open=False)
                     del connections[number]
 
 
@@ -151,7 +191,7 @@ class SqlSession:
         self._free_memory = free_memory
         self._pending_error: SqlFailure | None = None
 
-    def serve(self) -> bool:
+    def serve(self, heap: WorkerHeap, number: int) -> bool:
         """Serve requests until the session ends, and return whether the connection is still open."""
         with suppress(EOFError, OSError, MemoryError):  # The node disconnected, or a request is too large.
             while True:
@@ -164,6 +204,7 @@ class SqlSession:
                 )
                 if isinstance(request, ScalarQuery | StartQuery | NextChunk):
                     self._pending_error = None
+                    heap.note_result(number, is_open=isinstance(response, ResultChunk) and not response.is_all)
                     self._requests.send(response, payload)
                 elif isinstance(response, SqlFailure):
                     self._pending_error = response
@@ -220,7 +261,8 @@ def _to_error_response(error: Exception) -> SqlFailure:
     message = str(error)
     if isinstance(error, RowTooLargeError):
         return SqlFailure(SqlFault.SIZE, message)
-    if isinstance(error, MemoryError) or (message.startswith("Serialization Error") and "allocation failed" in message):
+    is_parser_shortage = message.startswith("Serialization Error") and "allocation failed" in message
+    if isinstance(error, MemoryError) or is_parser_shortage or STREAM_SHORTAGE.match(message):
         return SqlFailure(SqlFault.MEMORY, message)
     return SqlFailure(FAULTS.get(message.partition(":")[0], SqlFault.STATEMENT), message)
 

@@ -35,7 +35,12 @@ def limit_freed_memory(bytes_max: int) -> None:
     """
     if 0 < (block_bytes := bytes_max // BLOCK_DIVISOR) < REUSED_BLOCK_BYTES_MAX // 4:
         os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
-        _set_thresholds(block_bytes, 2 * block_bytes)
+        limit_reused_blocks(block_bytes)
+
+
+def limit_reused_blocks(block_bytes: int) -> None:
+    """Make glibc map each block of at least this size separately, and unmap it as soon as it is freed."""
+    _set_thresholds(block_bytes, 2 * block_bytes)
 
 
 def _set_thresholds(block_bytes: int, kept_bytes: int) -> None:

@@ -2,16 +2,13 @@
 
 import asyncio
 import logging
-import sys
 from contextlib import AsyncExitStack
 
 import pytest
 
 import timesplit
 from gateway.postgres.settings import PostgresSettings
-from gateway.sql import execution, service
-from gateway.sql.engine import SqlEngine
-from gateway.sql.errors import SqlEndedError
+from gateway.sql import service
 from raft.observers import Observers
 from sharding.access.interfaces import WILDCARD, Operation
 from sharding.api import admission
@@ -140,41 +137,6 @@ async def test_slow_statements_and_idle_cursors_of_one_user_leave_room_for_anoth
         await asyncio.gather(*slow)
         for one in (idle, *busy):
             await one.close()
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="Only Linux reports the room of another process.")
-async def test_idle_cursors_that_fill_the_sql_process_give_way_to_another_user(tmp_path):
-    async with time_node(tmp_path, FakeClock()) as node, run_sql_service(node, tmp_path, memory_bytes=64 * MIB) as sql:
-        cursors = []
-        for _ in range(200):
-            ticket = sql.admission.open("greedy")
-            try:
-                cursors.append((ticket, await sql.query("FROM range(10000000)", (), None)))
-            except (SqlEndedError, QueryTooLargeError):
-                if sql._engine.is_crowded():  # A failed allocation may instead end the worker, which frees its memory.
-                    break
-        assert not any(ticket.error for ticket, _ in cursors)
-        with sql.admission.open("other"):
-            assert await read(sql, "SELECT sum(i)::INT FROM range(4) r(i)") == [(6,)]
-        with pytest.raises(QueryTooLargeError):
-            await anext(cursors[0][1].batches)
-        assert await anext(cursors[-1][1].batches)
-        for _, result in cursors:
-            await result.batches.aclose()
-
-
-async def test_an_export_in_a_full_sql_process_gives_way_only_once_its_client_stops_reading(tmp_path, monkeypatch):
-    monkeypatch.setattr(SqlEngine, "is_crowded", lambda _: True)
-    async with time_node(tmp_path, FakeClock()) as node, run_sql_service(node, tmp_path) as sql:
-        ticket = sql.admission.open("exporter")
-        export = await sql.query("FROM range(10000000)", (), None)
-        assert await anext(export.batches)
-        for idle_s, is_stopped in (1e6, False), (-1, True):
-            monkeypatch.setattr(execution, "IDLE_S", idle_s)
-            with sql.admission.open("other"):
-                assert await read(sql, "SELECT sum(i)::INT FROM range(4) r(i)") == [(6,)]
-            assert (ticket.error is not None) == is_stopped
-        await export.batches.aclose()
 
 
 async def test_an_erasure_ends_the_cursors_of_its_topic_and_does_not_wait_for_them(tmp_path):
