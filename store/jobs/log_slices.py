@@ -144,8 +144,9 @@ class _ArrivalOrder:
         """Yield all slices in order, as matrices with the index of each slice's tick. Raises MergeError."""
         partitions = np.array([block.partition for block in blocks], np.int64)
         heads = self._locate(partitions, np.array([block.base_offset for block in blocks], np.int64))
+        order: list[int] = np.lexsort((heads.shares, heads.ticks)).tolist()
         parts, new_count = [slices], 0
-        for number in np.lexsort((heads.shares, heads.ticks)).tolist():
+        for number in order:
             if new_count >= MERGED_ROWS:
                 # No slice of this block or a later one comes before this block's first.
                 rows, places = self._sort(np.concatenate(parts))

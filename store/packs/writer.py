@@ -84,12 +84,13 @@ def find_frame_edges(
     lengths: Int64Array, base_offsets: Int64Array, end_offsets: Int64Array, arrived_ms: Int64Array
 ) -> Int64Array:
     """Apply the rules of `build_frames` to the columns of uncompacted batches. Return 0 and each frame's end row."""
-    totals = np.append(0, lengths.cumsum())
+    totals: Int64Array = np.append(0, lengths.cumsum())
     follows_gap = np.append(False, base_offsets[1:] != end_offsets[:-1])
     edges = [0]
     first = 0
     while first < len(lengths):
-        end = max(first + 1, int(totals.searchsorted(totals[first] + FRAME_BYTES, "right")) - 1)
+        limit_bytes = int(totals[first]) + FRAME_BYTES
+        end = max(first + 1, int(totals.searchsorted(limit_bytes, "right")) - 1)
         others = slice(first + 1, end)
         begins_frame = follows_gap[others] | (arrived_ms[others] > arrived_ms[first] + FRAME_SPAN_MS)
         if begins_frame.any():
