@@ -31,11 +31,13 @@ class OffsetWriter(Enum):
 class OffsetOrigin(msgspec.Struct, frozen=True):
     """`source_offset` is the offset in Kafka when the two sides were last reconciled, or null if that is not known.
 
-    It is -1 if the mirror has never copied an offset of this group and partition.
+    It is -1 if the mirror has never copied an offset of this group and partition. `has_conflict` means that both sides
+    have changed since, which stays true even if Kafka returns to `source_offset`.
     """
 
     writer: OffsetWriter = OffsetWriter.UNKNOWN
     source_offset: OptionalOffset | None = None
+    has_conflict: bool = False
 
 
 UNKNOWN_ORIGIN: Final = OffsetOrigin()
@@ -64,7 +66,10 @@ class OffsetChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class MirroredGroup(msgspec.Struct, frozen=True):
-    """A group's offsets in mirrored and promoted topics. If `is_applied` is false, none of the changes were made."""
+    """A group's offsets in mirrored and promoted topics. If `is_applied` is false, none of the changes were made.
+
+    An open transaction with offsets for the group counts as a member.
+    """
 
     offsets: list[MirroredOffset]
     has_members: bool = False

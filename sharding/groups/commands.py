@@ -102,9 +102,7 @@ class EndTxnOffsets(StructCommand, frozen=True):
 
     def execute(self, state: "ShardState", at: CommandPosition) -> Sequence[TopicOffsets]:
         slot = state.section(GroupSlots).get_slot(self.group_id)
-        committed = slot.end_transaction(self.group_id, self.producer_id, self.number, is_commit=self.is_commit)
-        slot.origins.set_writer(self.group_id, iter_partitions(committed), OffsetWriter.LOCAL)
-        return committed
+        return slot.end_transaction(self.group_id, self.producer_id, self.number, is_commit=self.is_commit)
 
 
 class ChangeConsumerGroup(StructCommand, frozen=True):
@@ -139,6 +137,8 @@ class SweepGroups(StructCommand, frozen=True):
             deleted[group_id] = slot.offsets(group_id).partitions()
             # An expiry is no deletion, so a mirror may copy these offsets again.
             slot.origins.remove(group_id, deleted[group_id])
+            # The group was in use after any earlier deletion, so only the offsets of that one stay deleted.
+            slot.origins.replace_writer(group_id, OffsetWriter.GROUP_DELETION, OffsetWriter.LOCAL)
             slot.delete(group_id)
         return deleted
 

@@ -11,10 +11,10 @@ from typing import ClassVar
 import crc32c
 import msgspec
 
-from ..api.mirrored_offsets import UNKNOWN_ORIGIN, MirroredOffset
+from ..api.mirrored_offsets import UNKNOWN_ORIGIN, MirroredOffset, OffsetWriter
 from .consumer_group import ConsumerGroupChange, ConsumerGroupState
 from .offset_origins import GroupOrigins, OffsetOrigins
-from .offsets import Offsets, TopicOffsets
+from .offsets import Offsets, TopicOffsets, iter_partitions
 from .snapshots import SavedGroup
 
 SLOT_COUNT = 64  # Must never change, because a group's slot is computed from its id alone.
@@ -157,6 +157,7 @@ class GroupSlot:
         if not is_commit or not pending.topics:
             return ()
         self.commit(group_id, pending.topics)
+        self.origins.set_writer(group_id, iter_partitions(pending.topics), OffsetWriter.LOCAL)
         return pending.topics
 
     def find_consumer_group(self, group_id: str) -> ConsumerGroupState | None:

@@ -498,7 +498,8 @@ class SlotCoordinator:
     def _has_members(self, group_id: str) -> bool:
         live = self._live.get(group_id)
         has_classic_members = live is not None and live.group.member_count > 0
-        return has_classic_members or self.consumers.has(group_id)
+        has_open_transaction = bool(self.saved.pending_offsets(group_id))
+        return has_classic_members or self.consumers.has(group_id) or has_open_transaction
 
     # Describing and deleting groups
 

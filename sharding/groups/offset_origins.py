@@ -25,6 +25,7 @@ class OriginRow(msgspec.Struct, array_like=True, frozen=True):
     topic_id: bytes
     writer: OffsetWriter
     source_offset: int | None
+    has_conflict: bool
 
 
 GroupOrigins = tuple[str, tuple[OriginRow, ...]]
@@ -49,11 +50,11 @@ class OffsetOrigins:
         row = self._groups.get(group_id, {}).get(key)
         if row is None or row.topic_id != topic_id:
             return None
-        return OffsetOrigin(row.writer, row.source_offset)
+        return OffsetOrigin(row.writer, row.source_offset, row.has_conflict)
 
     def put(self, group_id: str, key: PartitionKey, topic_id: bytes, origin: OffsetOrigin) -> None:
         rows = self._groups.setdefault(group_id, {})
-        rows[key] = OriginRow(*key, topic_id, origin.writer, origin.source_offset)
+        rows[key] = OriginRow(*key, topic_id, origin.writer, origin.source_offset, origin.has_conflict)
 
     def set_writer(self, group_id: str, partitions: Iterable[PartitionKey], writer: OffsetWriter) -> None:
         """Record who has set or deleted these offsets. Partitions without an origin are ignored."""
@@ -64,6 +65,10 @@ class OffsetOrigins:
             row = rows.get(key)
             if row is not None and row.writer is not writer:
                 rows[key] = msgspec.structs.replace(row, writer=writer)
+
+    def replace_writer(self, group_id: str, old: OffsetWriter, new: OffsetWriter) -> None:
+        partitions = [key for key, row in self._groups.get(group_id, {}).items() if row.writer is old]
+        self.set_writer(group_id, partitions, new)
 
     def remove(self, group_id: str, partitions: Sequence[PartitionKey]) -> None:
         rows = self._groups.get(group_id, {})

@@ -3,6 +3,7 @@
 import re
 import signal
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +14,7 @@ from ..clients.node_address import NodeTarget
 from ..errors import TimesplitError
 from ..mirrors.groups import Resolutions
 from ..mirrors.mirror import Mirror, MirrorOptions
+from ..mirrors.patterns import Patterns
 from ..mirrors.promotion import describe_transaction, promote_by_force, promote_verified
 from ..mirrors.source import load_servers
 from ..mirrors.target import MirrorTarget
@@ -23,13 +25,15 @@ from .mirror_report import NO_MATCH, MirrorReport
 EVERY_NAME: Final = re.compile(".*")
 
 
-def _compile_pattern(_: click.Context, __: click.Parameter, text: str | None) -> re.Pattern[str] | None:
-    if text is None:
-        return None
+def _compile_pattern(_: click.Context, __: click.Parameter, text: str) -> re.Pattern[str]:
     try:
         return re.compile(text)
     except re.error as error:
         raise click.BadParameter(f"{text!r} is not a regular expression: {error}. Use '.*' for all names.") from error
+
+
+def _compile_patterns(context: click.Context, parameter: click.Parameter, texts: Sequence[str]) -> Patterns:
+    return tuple(_compile_pattern(context, parameter, text) for text in texts)
 
 
 _source_options = options(
@@ -53,20 +57,23 @@ _choice_options = options(
     click.option(
         "--accept-loss-of",
         metavar="REGEX",
-        callback=_compile_pattern,
+        multiple=True,
+        callback=_compile_patterns,
         help="In these topics, skip the records and tombstones that Kafka deleted before their copy.",
     ),
     click.option(
         "--keep-offsets-of",
         metavar="REGEX",
-        callback=_compile_pattern,
+        multiple=True,
+        callback=_compile_patterns,
         help="Resolve the conflicts of these groups by keeping their offsets here, even if they skip records.",
     ),
     click.option(
         "--copy-offsets-of",
         metavar="REGEX",
-        callback=_compile_pattern,
-        help="Replace the offsets that these groups have here by Kafka's, and let them follow Kafka again.",
+        multiple=True,
+        callback=_compile_patterns,
+        help="Copy Kafka's offsets of these groups even if they were changed here, and follow Kafka again.",
     ),
 )
 
@@ -89,9 +96,9 @@ def run(  # noqa: PLR0913 - one parameter per option
     source_config: Path | None,
     once: bool,
     accept_loss: bool,
-    accept_loss_of: re.Pattern[str] | None,
-    keep_offsets_of: re.Pattern[str] | None,
-    copy_offsets_of: re.Pattern[str] | None,
+    accept_loss_of: Patterns,
+    keep_offsets_of: Patterns,
+    copy_offsets_of: Patterns,
     address: NodeTarget,
     is_json: bool,
 ) -> int:
@@ -101,7 +108,7 @@ def run(  # noqa: PLR0913 - one parameter per option
     if (keep_offsets_of or copy_offsets_of) and not once:
         # A running mirror would also apply the choice to later resets, which the operator has not seen.
         raise click.UsageError("--keep-offsets-of and --copy-offsets-of need --once. Another mirror may keep running.")
-    accepted_losses = EVERY_NAME if accept_loss else accept_loss_of
+    accepted_losses = (EVERY_NAME,) if accept_loss else accept_loss_of
     mirror_options = MirrorOptions(pattern, accepted_losses, Resolutions(keep_offsets_of, copy_offsets_of))
     if not once:
         signal.signal(signal.SIGTERM, lambda _, __: sys.exit(0))
@@ -128,9 +135,9 @@ def promote(  # noqa: PLR0913 - one parameter per option
     pattern: re.Pattern[str],
     source_config: Path | None,
     force: bool,
-    accept_loss_of: re.Pattern[str] | None,
-    keep_offsets_of: re.Pattern[str] | None,
-    copy_offsets_of: re.Pattern[str] | None,
+    accept_loss_of: Patterns,
+    keep_offsets_of: Patterns,
+    copy_offsets_of: Patterns,
     address: NodeTarget,
     is_json: bool,
 ) -> int:

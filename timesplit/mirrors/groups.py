@@ -4,9 +4,7 @@ A group is read here first and then in Kafka, and its changes are conditional on
 commit nor the newer reading of a second mirror is ever overwritten.
 """
 
-import re
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -17,16 +15,24 @@ from ..clients.kafka import Commit, TopicPartition
 from ..clients.node_client import RetriableError
 from ..errors import TimesplitError
 from .brokers import SourceUnavailableError
-from .group_reports import Comparison, GroupReport, Severity, report_group, report_vanished
+from .group_reports import (
+    Comparison,
+    GroupReport,
+    Severity,
+    report_group,
+    report_hidden,
+    report_unreplaced,
+    report_vanished,
+)
 from .offset_rules import GroupFacts, Outcome, Resolution, decide_offset, decide_promoted_offset, is_deleted
+from .patterns import Patterns, matches_any
 from .source import Offsets, Source
-from .source_groups import ListedGroup, fetch_all_groups, fetch_groups
+from .source_groups import ListedGroup, SourceGroups, fetch_all_groups, fetch_groups
 from .target_groups import GroupRejectedError, TargetGroups
 
 # A small batch leaves little time for a group to change between its read and its write.
 GROUPS_PER_BATCH: Final = 50
 ATTEMPTS_MAX: Final = 5
-_SOURCE_DENIES: Final = "The source denies access. Add an ACL there for Describe on the group."
 _KEEPS_CHANGING: Final = "Its offsets here changed during each attempt to compare them. Run the command again."
 
 Commits = Mapping[TopicPartition, Commit]
@@ -36,12 +42,12 @@ Commits = Mapping[TopicPartition, Commit]
 class Resolutions:
     """The patterns of the groups for which the operator has chosen a side."""
 
-    keep_here: re.Pattern[str] | None = None
-    copy_kafka: re.Pattern[str] | None = None
+    keep_here: Patterns = ()
+    copy_kafka: Patterns = ()
 
     def choose(self, group: str) -> Resolution:
-        is_kept = self.keep_here is not None and self.keep_here.fullmatch(group) is not None
-        is_copied = self.copy_kafka is not None and self.copy_kafka.fullmatch(group) is not None
+        is_kept = matches_any(self.keep_here, group)
+        is_copied = matches_any(self.copy_kafka, group)
         if is_kept and is_copied:
             raise TimesplitError(f"Group {group!r} matches both --keep-offsets-of and --copy-offsets-of. Narrow one.")
         if is_kept:
@@ -59,14 +65,19 @@ class GroupPass:
     ends: Offsets
     promoted: Collection[TopicPartition]
     reports: dict[str, GroupReport] = field(default_factory=dict[str, GroupReport])
+    denied_in_kafka: set[str] = field(default_factory=set[str])
     outages: list[Exception] = field(default_factory=list[Exception])
 
     def __contains__(self, key: object) -> bool:
         return key in self.ends or key in self.promoted
 
-    def add_source_failures(self, failures: Sequence[str]) -> None:
-        if failures:
-            self.outages.append(SourceUnavailableError(f"Cannot read all consumer groups of the source: {failures[0]}"))
+    def add_source_failures(self, found: SourceGroups) -> None:
+        if found.failures:
+            message = f"Cannot read all consumer groups of the source: {found.failures[0]}"
+            self.outages.append(SourceUnavailableError(message))
+        for name in found.denied:
+            self.denied_in_kafka.add(name)
+            self.reports[name] = report_hidden(name, frozenset())
 
 
 class GroupCopier:
@@ -85,9 +96,7 @@ class GroupCopier:
             return current
         self._target.check_format()
         found = fetch_all_groups(self._source, current)
-        current.add_source_failures(found.failures)
-        for name in found.denied:
-            current.reports[name] = GroupReport(Severity.PROBLEM, _SOURCE_DENIES)
+        current.add_source_failures(found)
         if not found.failures:
             names = {group.name for group in found.commits}
             self._compared = {name: commits for name, commits in self._compared.items() if name in names}
@@ -111,20 +120,35 @@ class GroupCopier:
                 current.reports[group.name] = GroupReport(Severity.DIFFERENCE, _KEEPS_CHANGING, topics)
         return current
 
-    def report_vanished_offsets(self, current: GroupPass) -> None:
-        """Add the groups to a complete pass that have a copied offset which Kafka no longer has.
-
-        Such an offset stays, because Kafka does not say whether it was deleted or has expired.
-        """
+    def report_unmatched_offsets(self, current: GroupPass) -> None:
+        """Add reports to a complete pass about the offsets here for which Kafka has shown none."""
         for name in self._target.list_tracked():
-            if name in current.reports:
+            try:
+                state = self._target.read(name)
+            except GroupRejectedError:
                 continue
-            with suppress(GroupRejectedError):
-                for here in self._target.read(name).offsets:
-                    key = here.topic, here.partition
-                    is_copy = here.origin.writer is OffsetWriter.MIRROR and here.offset != NO_OFFSET
-                    if is_copy and key in current.ends and key not in self._compared.get(name, {}):
-                        current.reports[name] = report_vanished(here)
+            compared = self._compared.get(name, {})
+            unmatched: list[MirroredOffset] = []
+            for here in state.offsets:
+                key = here.topic, here.partition
+                if here.offset != NO_OFFSET and key in current.ends and key not in compared:
+                    unmatched.append(here)
+            report = self._report_unmatched(name, unmatched, current)
+            if report is not None:
+                current.reports[name] = report
+
+    def _report_unmatched(self, name: str, offsets: Sequence[MirroredOffset], current: GroupPass) -> GroupReport | None:
+        resolution = self._resolutions.choose(name)
+        copies = [here for here in offsets if here.origin.writer is OffsetWriter.MIRROR]
+        if name in current.denied_in_kafka:
+            is_accepted = resolution is Resolution.KEEP_HERE
+            return None if is_accepted else report_hidden(name, frozenset(here.topic for here in copies))
+        earlier = current.reports.get(name)
+        if earlier is not None and (earlier.severity is not Severity.DIFFERENCE or earlier.unsafe_topics):
+            return None
+        if offsets and resolution is Resolution.COPY_KAFKA and name in self._compared:
+            return report_unreplaced(name, offsets)
+        return report_vanished(copies[0]) if copies else None
 
     def _copy_batch(self, groups: Sequence[ListedGroup], current: GroupPass) -> list[ListedGroup]:
         """Copy the offsets of these groups, and return those that have changed here meanwhile."""
@@ -138,9 +162,7 @@ class GroupCopier:
                 current.outages.append(error)
 
         found = fetch_groups(self._source, states, current)
-        current.add_source_failures(found.failures)
-        for name in found.denied:
-            current.reports[name] = GroupReport(Severity.PROBLEM, _SOURCE_DENIES)
+        current.add_source_failures(found)
         outdated: list[ListedGroup] = []
         for group, commits in found.commits.items():
             try:

@@ -24,6 +24,7 @@ from .comparison import TailComparer
 from .discovery import TopicDiscovery
 from .group_reports import GroupReport, Severity
 from .groups import GroupCopier, GroupPass, Resolutions
+from .patterns import Patterns
 from .progress import Sample, TopicProgress, take_results
 from .risks import LossPolicy, stop_diverged
 from .source import Offsets, Source
@@ -52,7 +53,7 @@ class MirrorOptions:
     """Patterns for the topics to copy and for those whose losses are accepted, and the choices for groups."""
 
     topics: re.Pattern[str]
-    accepted_losses: re.Pattern[str] | None = None
+    accepted_losses: Patterns = ()
     resolutions: Resolutions = field(default_factory=Resolutions)
 
 
@@ -145,7 +146,7 @@ class Mirror(ExitStack):
             if finished.outages:
                 raise finished.outages[0]
             if ends:
-                self._groups.report_vanished_offsets(finished)
+                self._groups.report_unmatched_offsets(finished)
             return finished.reports
 
         return retry.call_with_retry("copying groups", attempt, _OUTAGES)

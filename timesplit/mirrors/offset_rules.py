@@ -72,11 +72,13 @@ def decide_offset(here: MirroredOffset, kafka: Commit, copied_end: int, group: G
     if here.offset == kafka.offset:
         return Decision(Outcome.SETTLED, _acknowledge(here, kafka))
     is_new_to_deleted_group = group.is_deleted_here and here.origin.writer is OffsetWriter.UNKNOWN
-    if here.origin.source_offset in {None, kafka.offset} and not is_new_to_deleted_group:
+    is_unchanged_in_kafka = here.origin.source_offset in {None, kafka.offset} and not here.origin.has_conflict
+    if is_unchanged_in_kafka and not is_new_to_deleted_group:
         return Decision(Outcome.KEPT, _acknowledge(here, kafka))
     if group.resolution is Resolution.KEEP_HERE:
         return _keep(here, kafka, group)
-    return Decision(Outcome.CONFLICT, would_skip=_would_skip(here, kafka, copied_end))
+    origin = OffsetOrigin(here.origin.writer, here.origin.source_offset, has_conflict=True)
+    return Decision(Outcome.CONFLICT, _change_origin(here, origin), _would_skip(here, kafka, copied_end))
 
 
 def decide_promoted_offset(here: MirroredOffset, kafka: Commit, seen_offset: int | None, group: GroupFacts) -> Decision:
@@ -90,7 +92,7 @@ def decide_promoted_offset(here: MirroredOffset, kafka: Commit, seen_offset: int
 
 
 def _follows_kafka(here: MirroredOffset, kafka: Commit, group: GroupFacts) -> bool:
-    if group.is_deleted_here:
+    if group.is_deleted_here or here.origin.has_conflict:
         return False
     if here.origin.writer is OffsetWriter.UNKNOWN:
         # This is the rule of release 0.3. A group that is ahead here and inactive in Kafka has probably moved.
@@ -108,7 +110,7 @@ def _copy(here: MirroredOffset, kafka: Commit, copied_end: int, group: GroupFact
 
     needs_commit = offset != here.offset or (kafka.metadata != here.metadata and not group.has_members_here)
     if not needs_commit:
-        return Decision(outcome, None if origin == here.origin else OffsetChange(here, origin))
+        return Decision(outcome, _change_origin(here, origin))
     if not group.has_members_here:
         return Decision(outcome, OffsetChange(here, origin, offset, kafka.metadata))
     if group.resolution is Resolution.KEEP_HERE:
@@ -123,9 +125,11 @@ def _keep(here: MirroredOffset, kafka: Commit, group: GroupFacts) -> Decision:
 
 def _acknowledge(here: MirroredOffset, kafka: Commit) -> OffsetChange | None:
     """Make Kafka's offset the base, so that only a later commit there counts as a change."""
-    if here.origin.source_offset == kafka.offset:
-        return None
-    return OffsetChange(here, OffsetOrigin(here.origin.writer, kafka.offset))
+    return _change_origin(here, OffsetOrigin(here.origin.writer, kafka.offset))
+
+
+def _change_origin(here: MirroredOffset, origin: OffsetOrigin) -> OffsetChange | None:
+    return None if origin == here.origin else OffsetChange(here, origin)
 
 
 def _would_skip(here: MirroredOffset, kafka: Commit, copied_end: int) -> bool:

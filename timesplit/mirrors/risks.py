@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ..clients.kafka import TopicPartition
+from .patterns import Patterns, matches_any
 from .progress import TopicProgress
 from .source import Offsets, SourceTopic
 from .target import TargetTopic
@@ -57,7 +58,7 @@ class LossPolicy:
     """Stops a topic whose source has deleted something that was not copied, or only warns if it matches `accepted`."""
 
     warn: Callable[[str], None]
-    accepted: re.Pattern[str] | None = None
+    accepted: Patterns = ()
 
     def check_starts(self, topic: TopicProgress, starts: Offsets) -> None:
         if lost := {key: range(at, starts[key]) for key, at in topic.positions.items() if at < starts.get(key, 0)}:
@@ -74,7 +75,7 @@ class LossPolicy:
             )
 
     def _report(self, topic: TopicProgress, loss: str) -> None:
-        if self.accepted is not None and self.accepted.fullmatch(topic.name):
+        if matches_any(self.accepted, topic.name):
             self.warn(f"Topic {topic.name}: {loss}")
         else:
             option = f"--accept-loss-of {shlex.quote(re.escape(topic.name))}"

@@ -4,8 +4,10 @@ from unittest.mock import patch
 
 from sharding.api.groups import CommittedOffset
 from sharding.api.mirrored_offsets import NO_OFFSET, MirroredOffset, OffsetChange, OffsetOrigin, OffsetWriter
+from sharding.api.transactions import OffsetCommitSpec
 from sharding.groups import offset_origins
 from sharding.groups.coordinator_state import compute_slot
+from sharding.groups.values import TransactionRef
 
 from .test_group_coordinator import CoordinatorNode
 
@@ -37,6 +39,15 @@ async def test_a_change_applies_once_and_not_to_a_group_with_members():
     await node.stable()
     assert not await copy_offset(node, "g")
     assert (await node.groups.read_mirrored_offsets("g")).has_members
+
+
+async def test_an_open_transaction_counts_as_a_member():
+    node = make_node()
+    spec = OffsetCommitSpec("g", -1, "", None, {KEY: CommittedOffset(offset=9)})
+    await node.groups.add_txn_offsets(spec, TransactionRef(1, 0, 1), is_first=True)
+    assert (await node.groups.read_mirrored_offsets("g")).has_members
+    await node.groups.end_transaction("g", 1, 1, is_commit=False)
+    assert not (await node.groups.read_mirrored_offsets("g")).has_members
 
 
 async def test_origins_are_deleted_with_their_topic_and_not_inherited_by_a_new_one():

@@ -153,8 +153,8 @@ async def test_a_conflict_is_reported_and_stops_the_promotion_only_if_records_wo
 
         reasons = get_reasons(pair)
         await pair.once(*find_option(reasons["app (v2)"], "--copy-offsets-of"))
-        await pair.once(*find_option(reasons["deleted"], "--keep-offsets-of"))
-        await pair.once(*find_option(reasons["has members"], "--keep-offsets-of"))
+        keep = [find_option(reasons[name], "--keep-offsets-of") for name in ("deleted", "has members")]
+        await pair.once(*keep[0], *keep[1])
         kafka.commit("app (v2)", "t", 0, 3)
         assert "started on both sides" in (await pair.mirror("promote"))["t"]
         assert await pair.mirror("promote", "--keep-offsets-of", "started.*") == {}
@@ -172,6 +172,46 @@ async def test_a_deleted_group_gets_no_offset_in_a_further_topic(tmp_path):
         assert (get_conflicts(pair), await pair.nodes.read_commits("g", "")) == (["g"], [])
         await pair.once("--copy-offsets-of", "g")
         assert await pair.nodes.read_commits("g", "") == [("t", 0, 5, ""), ("u", 0, 5, "")]
+
+
+async def test_a_copied_group_that_kafka_hides_stops_the_promotion_until_that_is_accepted(tmp_path):
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        kafka.commit("g", "t", 0, 8)
+        await pair.once()
+        kafka.denied.add("g")
+        problem = (await pair.mirror("promote"))["t"]
+        assert await pair.mirror("promote", *find_option(problem, "--keep-offsets-of")) == {}
+
+
+async def test_a_local_offset_that_kafka_cannot_replace_stops_the_promotion(tmp_path):
+    async with clusters(tmp_path, "t", "u") as (pair, kafka):
+        kafka.commit("g", "u", 0, 3)
+        await pair.once()
+        await commit_here(pair, "g", 9)
+        assert list(await pair.mirror("promote", "--copy-offsets-of", "g")) == ["t"]
+        await pair.command("groups", "delete", "g")
+        assert await pair.mirror("promote", "--copy-offsets-of", "g") == {}
+
+
+async def test_a_group_with_much_metadata_is_copied_in_several_requests(tmp_path):
+    async with clusters(tmp_path) as (pair, kafka):
+        kafka.create("t", 4)
+        for note in ("first", "second"):
+            for partition in range(4):
+                kafka.commit("g", "t", partition, 0, note * 500)
+            with patch("timesplit.clients.mirrored_offsets.REQUEST_BYTES_MAX", 6_000):
+                await pair.once()
+            assert [commit.metadata for commit in await pair.nodes.read_commits("g", "t")] == [note * 500] * 4
+
+
+async def test_a_client_without_a_login_needs_no_acl_on_groups(tmp_path):
+    rules = [("topic", "t"), ("cluster", "kafka-cluster")]
+    acls = [{"principal": "User:*", "resource_type": kind, "name": name, "operation": "all"} for kind, name in rules]
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        await pair.nodes.http("POST", "/acls", {"acls": acls})
+        kafka.commit("g", "t", 0, 5)
+        assert await pair.once() == await pair.mirror("promote") == {}
+        assert "Read on the group" in get_reasons(pair)["g"]
 
 
 async def test_offsets_are_shown_and_changed_only_with_the_acls_of_their_group_and_topic(tmp_path):

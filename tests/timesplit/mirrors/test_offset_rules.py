@@ -31,6 +31,7 @@ class Model:
         if resolution is Resolution.COPY_KAFKA or not self.is_local:
             self.here, self.is_local = in_kafka, False
         elif in_kafka not in {self.here, self.reconciled} and resolution is Resolution.NONE:
+            self.reconciled = None
             return True
         self.reconciled = in_kafka
         return False
