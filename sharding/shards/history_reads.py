@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeVar
 
 from store.model.events import TIMESTAMP_MS_MIN
-from store.packs.directory import OFFSET_END, PackIndex, PackSpan
+from store.packs.directory import OFFSET_END, PackedBatches, PackIndex, PackSpan
 
 from ..api.partitions import OffsetAndTimestamp
 from ..errors import OffsetNotAvailableError, RemoteStorageError
@@ -41,7 +41,7 @@ class HistoryReader:
             return await self._shard.remote_packs.run_blocking(work, self._shard.repair_packs)
         return await self._shard.run_blocking(work)
 
-    def read(self, offset: int, bytes_max: int, end_offset: int) -> list[memoryview]:
+    def read(self, offset: int, bytes_max: int, end_offset: int) -> PackedBatches:
         """Read about `bytes_max` bytes of complete batches from the one at or after `offset`.
 
         The result may stop at the local start. It is empty only if there is no batch before `find_covered_end`.
@@ -60,7 +60,7 @@ class HistoryReader:
             except OffsetNotAvailableError:
                 if offset >= self._chain.local_start:
                     if offset > first:
-                        return []
+                        return PackedBatches()
                     raise
         raise self._make_eviction_error()
 

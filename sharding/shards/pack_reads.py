@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 import numpy as np
 
 from store.model.blocks import Int64Array
-from store.packs.directory import OFFSET_END, PackHistory, PackIndex
+from store.packs.directory import OFFSET_END, PackedBatches, PackHistory, PackIndex
 from store.records.batches import split_batches
 from store.records.offset_index import OffsetIndex
 
@@ -30,7 +30,7 @@ class PartitionPackReader(NamedTuple):
     topic_id: bytes
     partition: int
 
-    def read(self, offset: int, bytes_max: int, end_offset: int) -> list[memoryview]:
+    def read(self, offset: int, bytes_max: int, end_offset: int) -> PackedBatches:
         """Read about `bytes_max` bytes of complete batches, but at least one, from the batch at or after `offset`.
 
         Raises: OffsetNotAvailableError if no pack on this node has the offset, DamagedPackError, OSError.

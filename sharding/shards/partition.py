@@ -24,7 +24,6 @@ from store.records.batches import (
     stamp_append_time,
     stamp_max_timestamp,
 )
-from store.records.empty_batches import has_empty_batch
 from store.records.erasures import Erasure, erase_from_batches, erasure_end_offset
 from store.records.offset_index import IndexedBatch, OffsetIndex
 
@@ -416,20 +415,16 @@ class Partition:
 
     async def _read_packed(self, bounds: "_FetchBounds", bytes_max: int) -> FetchResult:
         covered_end = self._packed.find_covered_end(bounds.offset)
-
-        def read() -> tuple[list[memoryview], bool]:
-            # A limit of 0 bytes would read nothing, which would look as if no records existed.
-            found = self._packed.read(bounds.offset, max(bytes_max, 1), bounds.end)
-            return found, has_empty_batch(found)
-
-        views, has_empty = await self._packed.run(bounds.offset, read)
+        # A limit of 0 bytes would read nothing, which would look as if no records existed.
+        read = partial(self._packed.read, bounds.offset, max(bytes_max, 1), bounds.end)
+        views = await self._packed.run(bounds.offset, read)
         end = min(covered_end, bounds.end, bounds.offset + OFFSET_DELTA_MAX)
         if not views and end > bounds.offset:
             # Compaction removed these records, and their newer values follow an open transaction. An empty batch
             # advances the consumer to the start of that transaction.
-            views = [memoryview(empty_batch(bounds.offset, end - 1))]
-            has_empty = True
-        return bounds.to_fetched(views, is_cut=bool(views), may_have_empty_batches=has_empty)
+            gap = memoryview(empty_batch(bounds.offset, end - 1))
+            return bounds.to_fetched([gap], is_cut=True, may_have_empty_batches=True)
+        return bounds.to_fetched(views, is_cut=bool(views), may_have_empty_batches=views.may_have_empty_batches)
 
     async def _read_unerased(
         self, bounds: "_FetchBounds", bytes_max: int, erasures: tuple[Erasure, ...]

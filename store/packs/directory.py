@@ -19,7 +19,7 @@ from ..errors import BatchError, DamagedPackError
 from ..limits.lru_cache import BytesCache
 from ..model.blocks import Int64Array
 from ..model.events import TIMESTAMP_MS_MIN
-from ..records.batches import split_batches
+from ..records.batches import HEADER_BYTES, split_batches
 from .format import FRAME_HEAD_BYTES, NEVER, FrameHeader, PackFooter, verify_frame
 from .reader import PackFile
 
@@ -76,12 +76,19 @@ class PackCache:
         self.frames = BytesCache[tuple[Path, int], OpenFrame](bytes_max // 2)
 
 
+class PackedBatches(list[memoryview]):
+    """The result of a read. `may_have_empty_batches` is set if one of its frames has a batch without records."""
+
+    may_have_empty_batches = False
+
+
 class OpenFrame(NamedTuple):
     """A decompressed frame: its concatenated batches, and the last offset and byte position of each."""
 
     raw: memoryview
     last_offsets: Int64Array
     positions: Int64Array
+    has_empty_batch: bool
 
     def batches(self, offset: int, bytes_max: int, end_offset: int) -> tuple[memoryview, bool]:
         """Return the batches from `offset` up to `end_offset` that fit in `bytes_max`, and whether all did fit.
@@ -137,28 +144,30 @@ class PackIndex(ABC):
 
     def read(
         self, topic_id: bytes, partition: int, offset: int, bytes_max: int, end_offset: int
-    ) -> list[memoryview] | None:
+    ) -> PackedBatches | None:
         """Read complete batches, from the one that contains or follows `offset` up to a gap or `end_offset`.
 
         The result has about `bytes_max` bytes, but at least one batch if there is any. Return None if no pack covers
         `offset`. Raises DamagedPackError or OSError.
         """
-        found: list[memoryview] = []
+        found = PackedBatches()
         at, left = offset, bytes_max
         while at < end_offset and left > 0:
             if (location := self._frame_at(topic_id, partition, at)) is None:
                 return None if at == offset else found
             path, row, frame_end = location
             try:
-                batches, is_all = self._frame(path, row).batches(at, left, end_offset)
+                frame = self._frame(path, row)
             except DamagedPackError:
                 if found:
                     break
                 raise
+            batches, is_all = frame.batches(at, left, end_offset)
             if found and len(batches) > left:
                 break
             if len(batches):
                 found.append(batches)
+                found.may_have_empty_batches |= frame.has_empty_batch
                 left -= len(batches)
             if not is_all:
                 break
@@ -277,7 +286,9 @@ class PackIndex(ABC):
                 raw = pack.read(row)
                 found = [(header.last_offset, position) for position, header in split_batches(raw)]
             last_offsets, positions = np.array(found, np.int64).reshape(len(found), 2).T
-            frame = OpenFrame(raw, np.ascontiguousarray(last_offsets), np.append(positions, len(raw)))
+            positions = np.append(positions, len(raw))
+            has_empty_batch = HEADER_BYTES in np.diff(positions)
+            frame = OpenFrame(raw, np.ascontiguousarray(last_offsets), positions, has_empty_batch)
             self.cache.frames.put((path, row), frame, len(raw) + BATCH_BYTES * len(found))
         return frame
 
