@@ -21,6 +21,7 @@ from tests.support.kafka_listener import served
 
 # Errors of features that only the other listeners offer.
 NON_KAFKA_ERRORS = {
+    sharding.IndexingError,
     sharding.NotSyncedError,
     sharding.SchemaUnavailableError,
     sharding.SealingError,
