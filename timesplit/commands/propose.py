@@ -29,7 +29,7 @@ def command(topic: str, address: NodeTarget, *, should_apply: bool, is_json: boo
     client = NodeClient(address)
     found = client.request_object("GET", make_path("topics", topic, "proposal"))
     is_applied = should_apply and bool(found["attributes"] or found.get("value_format"))
-    description = _apply_proposal(client, topic, found) if should_apply else {}
+    description: Row = _apply_proposal(client, topic, found) if should_apply else {}
     if is_json:
         show_json({**found, "applied": is_applied})
     else:

@@ -12,6 +12,7 @@ from store.inspection.fix_commands import topics_command
 from ..clients.node_client import Row
 from .time_options import format_timestamp
 
+LIMIT_NAMES: Final = ("records", "history", "next_history")
 HISTORY_SETTINGS: Final = {"age_ms": "history.retention.ms", "size_bytes": "history.retention.bytes"}
 RECORD_SETTINGS: Final = {"age_ms": "retention.ms", "size_bytes": "retention.bytes"}
 
@@ -20,7 +21,7 @@ def format_retention(retention: Row) -> dict[str, str]:
     """Describe the limits that are in force. A node of an older release reports none."""
     limits = {
         name: RetentionLimits(cast("int", limit["age_ms"]), cast("int", limit["size_bytes"]))
-        for name in ("records", "history", "next_history")
+        for name in LIMIT_NAMES
         if (limit := cast("Row | None", retention.get(name)))
     }
     if not limits:
@@ -29,6 +30,13 @@ def format_retention(retention: Row) -> dict[str, str]:
     if "next_history" in limits:
         history += f"; from {format_timestamp(cast('int', retention['next_history_ms']))}, {limits['next_history']}"
     return {"record retention": str(limits["records"]), "history retention": history}
+
+
+def has_limit(description: Row) -> bool:
+    """Return whether any of a topic's records or history expire, now or after a hold."""
+    retention = cast("Mapping[str, Mapping[str, int] | None]", description.get("retention", {}))
+    limits = [retention.get(name) for name in LIMIT_NAMES]
+    return any(limit is not None and max(limit["age_ms"], limit["size_bytes"]) >= 0 for limit in limits)
 
 
 def show_retention(description: Row) -> None:

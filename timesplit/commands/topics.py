@@ -29,7 +29,7 @@ from .event_time_options import (
 from .tables import show_json, show_table
 from .time_options import format_timestamp, parse_time_ms
 from .topic_copy import run_copy
-from .topic_retention import format_retention, show_keep_command, show_retention
+from .topic_retention import format_retention, has_limit, show_keep_command, show_retention
 
 COMPUTED = re.compile(r"(.+?)(=)\s*(double\s*=.*)")
 INDEXES_HELP = "All attributes to index for lookups by value, comma-separated. Use _key for the record key."
@@ -232,7 +232,7 @@ def alter(  # noqa: PLR0913 - one parameter per option
         click.echo(f"{name} = {settings[name]}" if name in settings else f"{name} now has its default value.")
     is_declaring = bool(attributes) or changes.get("schema") is not None
     is_limiting = any(name.removeprefix("history.").startswith(("retention.", "cleanup.")) for name in changes)
-    if is_declaring or is_limiting:
+    if is_limiting or (is_declaring and has_limit(found)):
         show_retention(found)
     if is_declaring:
         show_keep_command(topic, found)
