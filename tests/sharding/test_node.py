@@ -178,6 +178,7 @@ async def test_attributes_are_shown_as_read_only() -> None:
         read_only = [entry.name for entry in member.node.topic_admin.topic_configs(topic) if entry.is_read_only]
         assert read_only == [
             "aggregates",
+            "history.retention.deferred.ms",
             "indexes",
             "indexes.series",
             "schema",
