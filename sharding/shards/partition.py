@@ -437,7 +437,7 @@ class Partition:
         views = await self._shard.run_blocking(
             lambda: [erase_from_batches(memoryview(one), erasures) for one in unfiltered]
         )
-        return bounds.to_fetched(views, is_cut=True, may_have_empty_batches=bool(views))
+        return bounds.to_fetched(views, is_cut=True, may_have_empty_batches=True)
 
     async def confirm_leadership(self) -> None:
         """Confirm with a quorum that this node still leads the partition (see `api.partitions.PartitionApi`)."""

@@ -363,7 +363,8 @@ class FetchOperation:
 
     def _open_gap_filter(self, entry: PartitionFetch, result: FetchResult, limit: int) -> GapFilter | None:
         """Return None if the result can be sent as it is."""
-        if not result.may_have_empty_batches or self._context.client_id in STORED_FORM_CLIENTS:
+        may_have_gaps = result.may_have_empty_batches and result.size_bytes > 0
+        if not may_have_gaps or self._context.client_id in STORED_FORM_CLIENTS:
             return None
         offset, hidden_gap = entry.cached.offset, entry.cached.hidden_gap
         is_stepping_through_gap = offset == hidden_gap.start + 1 and offset in hidden_gap
