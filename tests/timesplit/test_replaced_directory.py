@@ -117,11 +117,11 @@ async def test_a_worker_process_does_not_write_to_the_new_directory(data):
     try:
         with open_directory(timesplit.Settings(data=str(data))):
             first = PackJob(folder=str(data / "first"), segments={}, topics=[])
-            await run_in_subprocess(first, list[WrittenPack], 60_000)
+            await run_in_subprocess(first, list[WrittenPack], 60_000, nice=0)
             assert (data / "first").exists()
             replace(data)
             with pytest.raises(JobError, match="replaced"):
-                await run_in_subprocess(first, list[WrittenPack], 60_000)
+                await run_in_subprocess(first, list[WrittenPack], 60_000, nice=0)
     finally:
         release_current_thread()
     assert not (data / "first").exists()
