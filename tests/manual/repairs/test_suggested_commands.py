@@ -78,6 +78,8 @@ ELSEWHERE = {
     "topics alter --config idle.advance.ms": "cep/runtime/test_late_events.py",
     "cluster drain": "manual/repairs/test_cluster.py",
     "cluster unregister": "manual/repairs/test_cluster.py",
+    "groups delete": "timesplit/mirrors/test_groups.py",
+    "groups reset": "timesplit/mirrors/test_groups.py",
     "mirror promote --force --topics": "timesplit/mirrors/test_mirror.py",
     "mirror run": "timesplit/mirrors/test_mirror.py",
     "recover --accept-data-loss": "manual/repairs/test_single_node.py",
