@@ -100,18 +100,14 @@ class DirectoryGuard:
 
     def _find_change(self) -> str:
         # Neither check is enough: a mount point keeps its inode when it is emptied, and `cp -al` links the lock file.
-        try:
-            if _identify(self.path) != self.directory_id:
-                return "was replaced by another directory"
-        except OSError as error:
-            # Any other error says nothing about the directory, and also fails the calls that use it.
-            return "was removed or renamed" if error.errno in _MISSING else ""
-        try:
-            if _identify(self.lock_path) != self.lock_id:
-                return "had its contents replaced"
-        except OSError as error:
-            return "was emptied, or lost its lock file," if error.errno in _MISSING else ""
-        return ""
+        # The directory comes last, so that it is named as the cause if it is moved between the two.
+        lock_change = _compare(
+            self.lock_path, self.lock_id, "was emptied, or lost its lock file,", "had its contents replaced"
+        )
+        directory_change = _compare(
+            self.path, self.directory_id, "was removed or renamed", "was replaced by another directory"
+        )
+        return directory_change or lock_change
 
 
 @dataclass(slots=True)
@@ -162,6 +158,16 @@ def _get_family() -> _ThreadFamily | None:
 def _identify(file: str | int) -> FileId:
     status = os.stat(file)  # noqa: PTH116 - this also takes a descriptor, and is faster
     return status.st_dev, status.st_ino
+
+
+def _compare(path: str, expected: FileId, if_missing: str, if_different: str) -> str:
+    """Return one of the two descriptions, or an empty string if the path still leads to the expected file."""
+    try:
+        found = _identify(path)
+    except OSError as error:
+        # Any other error says nothing about the file, and also fails the calls that use its path.
+        return if_missing if error.errno in _MISSING else ""
+    return "" if found == expected else if_different
 
 
 def _check_path(arguments: tuple[Any, ...]) -> None:
