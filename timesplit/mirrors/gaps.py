@@ -17,7 +17,7 @@ from typing import Final, Protocol
 
 from store.records.batches import BatchHeader
 
-# The second proof reads the whole partition, so it begins only after this many empty responses for one offset.
+# The second proof reads the whole partition, so it begins only after this many empty responses for one offset and end.
 EMPTY_FETCHES_MIN: Final = 3
 # One attempt makes at most this many fetches, and the next continues where it stopped.
 FETCHES_MAX: Final = 8
@@ -75,7 +75,7 @@ class GapProver:
 
     def __init__(self) -> None:
         self.read_count = 0
-        self._first_empty: EmptyFetch | None = None
+        self._empty_place: tuple[int, int] | None = None
         self._empty_count = 0
         self._tally: _Tally | None = None
 
@@ -86,8 +86,9 @@ class GapProver:
         """
         if self._is_in_proven_tail(empty):
             return range(empty.offset, empty.stable_end)
-        if self._first_empty is None or self._first_empty.offset != empty.offset:
-            self._first_empty = empty
+        place = (empty.offset, empty.high_watermark)
+        if place != self._empty_place:
+            self._empty_place = place
             self._empty_count = 0
         self._empty_count += 1
 
@@ -97,8 +98,7 @@ class GapProver:
             next_batch = headers[0].base_offset if headers else empty.offset
             return range(empty.offset, min(next_batch, empty.stable_end))
 
-        has_grown = empty.high_watermark != self._first_empty.high_watermark
-        if self._empty_count >= EMPTY_FETCHES_MIN and not has_grown:
+        if self._empty_count >= EMPTY_FETCHES_MIN:
             self._count_bytes(log, empty)
         return range(empty.offset, empty.stable_end if self._is_in_proven_tail(empty) else empty.offset)
 

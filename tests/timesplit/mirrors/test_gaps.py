@@ -107,6 +107,16 @@ def test_without_evidence_the_delay_names_remedies_that_work(kafka: FakeKafka, s
     assert fetch_repeatedly(source, 4).removed == [range(4, 10)]
 
 
+def test_a_gap_at_the_end_is_proven_after_it_has_grown(kafka: FakeKafka, source: Source) -> None:
+    kafka.compact(*KEY, range(4, 10))
+    assert not source.fetch({KEY: 4}, 9_999).found
+    kafka.append(*KEY, events([1]))
+    kafka.compact(*KEY, [10])
+    fetched = fetch_repeatedly(source, 4)
+    assert isinstance(fetched, Fetched), fetched
+    assert fetched.removed == [range(4, 11)]
+
+
 def test_a_long_proof_continues_in_later_rounds_and_counts_as_progress(kafka: FakeKafka, source: Source) -> None:
     kafka.compact(*KEY, range(8, 10))
     with patch("timesplit.mirrors.gaps.FETCHES_MAX", 1), patch("timesplit.mirrors.leader_log.FETCH_BYTES", 1):
