@@ -10,10 +10,11 @@ records, a gap is left out, as in a compacted topic of Kafka. Otherwise, one of 
 KafkaJS and Sarama ignore a batch's last offset, and so a hidden marker advances them by only one offset.
 """
 
+from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from sharding.api.partitions import FetchResult
+from sharding.api.partitions import AbortedRange, FetchResult
 from store.records.batches import (
     HEADER_BYTES,
     NO_PRODUCER,
@@ -22,6 +23,7 @@ from store.records.batches import (
     assemble_batch,
     build_marker,
     read_header,
+    split_batches,
 )
 from store.records.empty_batches import NonEmptyBatches, drop_empty_batches
 
@@ -88,7 +90,7 @@ class GapFilter:
             result.last_stable_offset,
             result.log_start,
             is_truncated=last.last_offset + 1 < self._find_end(result),
-            aborted=result.aborted,
+            aborted=_align_aborted(result.aborted, found.pieces),
         )
 
     def _search(self, result: FetchResult) -> NonEmptyBatches:
@@ -130,6 +132,32 @@ class GapFilter:
         extended = _extend_batch(pieces[-1][start:], gap.last_offset, gap.leader_epoch)
         earlier = [piece for piece in (*pieces[:-1], pieces[-1][:start]) if piece]
         return [*earlier, extended], read_header(extended)
+
+
+def _align_aborted(aborted: Sequence[AbortedRange], pieces: Sequence[memoryview]) -> Sequence[AbortedRange]:
+    """Let each aborted transaction begin at its first batch or marker in `pieces`, and drop those that have none.
+
+    KafkaJS takes only one entry of the list for each record. After an entry that begins in a gap, it would apply the
+    next ones too late, and so deliver aborted records or hide committed ones.
+    """
+    if not aborted:
+        return aborted
+    by_producer: dict[int, deque[AbortedRange]] = {}
+    for transaction in aborted:
+        by_producer.setdefault(transaction.producer_id, deque()).append(transaction)
+
+    aligned: list[AbortedRange] = []
+    for piece in pieces:
+        for _, header in split_batches(piece):
+            upcoming = by_producer.get(header.producer_id)
+            if upcoming is None or not header.is_transactional:
+                continue
+            while upcoming and upcoming[0].last_offset < header.base_offset:
+                upcoming.popleft()
+            if upcoming and upcoming[0].first_offset <= header.last_offset:
+                transaction = upcoming.popleft()
+                aligned.append(transaction._replace(first_offset=header.base_offset))
+    return aligned
 
 
 def _build_gap_marker(offset: int, leader_epoch: int) -> memoryview:

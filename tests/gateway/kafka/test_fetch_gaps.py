@@ -262,6 +262,26 @@ async def test_a_gap_ends_at_an_open_transaction_and_aborted_records_behind_a_ga
                     assert committed == []
 
 
+async def test_an_aborted_transaction_is_listed_from_its_first_batch_that_was_not_erased(tmp_path):
+    async with open_site(tmp_path) as site:
+        await site.load(*list_single_gaps(0, 1))
+        topic = site.node.topics.get("t")
+        first, second = TransactionalProducer(site.node, "first"), TransactionalProducer(site.node, "second")
+        for producer, key in (first, b"erased"), (second, b"aborted"):
+            await producer.init()
+            await producer.write(topic, 0, [Record(0, NOW_MS, key, b"value")], NOW_MS)
+        await first.end(is_commit=False)
+        await site.fetch(12, 3, wait_ms=5_000)
+        await second.end(is_commit=False)
+        await site.fetch(12, 4, wait_ms=5_000)
+        await site.node.erasures.erase("t", b"erased")
+
+        (partition,) = await site.fetch_all(11, ("t", 0, 0), isolation_level=1)
+        listed = [(entry.producer_id, entry.first_offset) for entry in partition.aborted_transactions]
+        assert listed == [(second.identity[0], 2), (first.identity[0], 3)]
+        assert filter_committed(memoryview(partition.records), partition.aborted_transactions, 0) == ([], 5)
+
+
 async def test_a_view_is_read_past_its_erased_records(tmp_path):
     async with time_node(tmp_path, FakeClock()) as served:
         site = Site(served.node)
