@@ -18,7 +18,7 @@ COMMANDS: Mapping[str, str] = {
     "mirror": "benchmarks mirror",
     "mirror-tuned": "benchmarks mirror --parts backlog --property target.producer.batch.size=500000",
     "realistic-events": "benchmarks against_clickhouse",
-    "job-costs": "benchmarks job_costs",
+    "job-costs": "benchmarks job_costs --split-mib 64",
     "three-nodes": "benchmarks against_kafka --rf 3 --floor 0",
     "sql": "benchmarks against_questdb --runs 21",
     "postgres": "benchmarks postgres_wire --parts queries fetch",
