@@ -1,7 +1,8 @@
 """The TLS context of every client that verifies a server's certificate.
 
 Python's defaults depend on its version: 3.13 added `VERIFY_X509_PARTIAL_CHAIN` and `VERIFY_X509_STRICT`. Both flags are
-set here as Java behaves, so a trust store that works for Kafka's Java client works on every Python.
+set here as Java behaves, so a trust store that works for Kafka's Java client works on every Python. Unlike Java, this
+rejects a trusted CA that has expired, and RSA keys below 2048 bits.
 """
 
 import ssl
