@@ -44,7 +44,9 @@ def list_python_command(client: str, folder: str | None = None) -> tuple[str, ..
 
 
 COMMANDS = {
-    **{name: (str(GO / "gaps"), name) for name in ("kafka-go", "kafka-go-group", "sarama", "franz-go")},
+    **{
+        name: (str(GO / "gaps"), name) for name in ("kafka-go", "kafka-go-group", "kafka-go-conn", "sarama", "franz-go")
+    },
     "kafkajs": ("node", str(PROGRAMS / "gaps_with_kafkajs.js")),
     **{name: list_python_command(name) for name in ("librdkafka", "aiokafka", "kafka-python")},
     "librdkafka-2.6.1": list_python_command("librdkafka", "confluent-kafka-2.6.1"),

@@ -31,6 +31,8 @@ MARKERS_FROM: Final = 11
 """The first version of Fetch whose clients all hide markers. The reader of kafka-go ends at version 10."""
 STORED_FORM_CLIENTS: Final = frozenset({"timesplit-backup", "timesplit-copy", "timesplit-load"})
 """Timesplit's own commands get the empty batches. Those of released versions would count a marker as a record."""
+KAFKA_GO_CLIENT_SUFFIX: Final = "(github.com/segmentio/kafka-go)"
+"""The end of kafka-go's default client id. Its `Conn` delivers even a hidden marker, so it waits before a final gap."""
 READS_MAX: Final = 16
 """How many reads may search for the next record of a partition. A longer gap takes several fetches."""
 SEARCH_BYTES: Final = 64 << 10
@@ -70,6 +72,16 @@ class GapFilter:
             self._found = self._search(result)
         else:
             self.next_offset = None
+
+    @property
+    def is_final_gap(self) -> bool:
+        """Whether the partition has no record from the fetch offset to its end."""
+        gap = self._found.gap_header
+        return not self._found.pieces and gap is not None and gap.last_offset + 1 >= self._find_end(self._result)
+
+    def finish_without_records(self) -> FetchResult:
+        result = self._result
+        return FetchResult((), 0, result.high_watermark, result.last_stable_offset, result.log_start)
 
     def finish(self) -> FetchResult:
         found, result = self._found, self._result

@@ -31,7 +31,7 @@ from ..authorization import find_denial
 from ..context import PENDING, RequestContext
 from ..error_map import EXPECTED_ERRORS
 from ..leader_hints import find_leader_hint, lookup_topic, make_endpoints
-from .gaps import MARKERS_FROM, SEARCH_BYTES, STORED_FORM_CLIENTS, GapFilter
+from .gaps import KAFKA_GO_CLIENT_SUFFIX, MARKERS_FROM, SEARCH_BYTES, STORED_FORM_CLIENTS, GapFilter
 from .state import CachedPartition, CachedTopic, FetchState
 
 log = logging.getLogger(__name__)
@@ -396,7 +396,8 @@ class FetchOperation:
         self._store_filtered(entry, gaps)
 
     def _store_filtered(self, entry: PartitionFetch, gaps: GapFilter) -> None:
-        self._store_result(entry, gaps.finish())
+        waits_for_a_record = gaps.is_final_gap and self._context.client_id.endswith(KAFKA_GO_CLIENT_SUFFIX)
+        self._store_result(entry, gaps.finish_without_records() if waits_for_a_record else gaps.finish())
         if gaps.hidden_gap:
             entry.cached.hidden_gap = gaps.hidden_gap
         # The dropped batches count against the size limit, which thus bounds the work of the whole request.

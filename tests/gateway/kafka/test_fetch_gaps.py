@@ -194,6 +194,19 @@ async def test_a_long_poll_waits_behind_a_final_gap_and_ends_with_the_next_recor
             await site.load((range(4), batch_at(0)))
 
 
+async def test_kafka_go_gets_no_marker_in_a_final_gap_and_waits_for_the_next_record(tmp_path, monkeypatch):
+    frame, client_id = raw_kafka.request_frame, "app@host (github.com/segmentio/kafka-go)"
+    monkeypatch.setattr(raw_kafka, "request_frame", lambda *arguments: frame(*arguments, client_id))
+    async with open_site(tmp_path) as site:
+        await site.load((range(4), batch_at(0)))
+        assert await site.fetch(KAFKA_GO.version, 1) == []
+        polling = asyncio.ensure_future(site.fetch(KAFKA_GO.version, 1, wait_ms=5_000))
+        await asyncio.wait([polling], timeout=1)
+        assert not polling.done()
+        await site.write(b"new")
+        assert describe(await polling) == [("data", [4], 4)]
+
+
 async def test_the_short_path_declines_only_while_a_gap_is_ahead_also_after_a_restart(tmp_path, monkeypatch):
     counts = count_short_paths(monkeypatch)
     async with open_site(tmp_path) as site:

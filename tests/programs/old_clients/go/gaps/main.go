@@ -21,9 +21,10 @@ const (
 )
 
 type task struct {
-	Topic    string `json:"topic"`
-	Count    int    `json:"count"`
-	MaxBytes int    `json:"max_bytes"`
+	Topic           string `json:"topic"`
+	Count           int    `json:"count"`
+	MaxBytes        int    `json:"max_bytes"`
+	IsCommittedOnly bool   `json:"is_committed_only"`
 }
 
 // A reader sends the offset of each message until its context ends.
@@ -36,8 +37,9 @@ var readers = map[string]reader{
 	"kafka-go-group": func(within context.Context, broker string, task task, found chan<- int64) {
 		readWithKafkaGo(within, broker, task, fmt.Sprintf("go-%s-%d", task.Topic, task.MaxBytes), found)
 	},
-	"sarama":   readWithSarama,
-	"franz-go": readWithFranzGo,
+	"kafka-go-conn": readWithConn,
+	"sarama":        readWithSarama,
+	"franz-go":      readWithFranzGo,
 }
 
 func main() {
@@ -89,11 +91,38 @@ func readWithKafkaGo(within context.Context, broker string, task task, group str
 	}
 }
 
+// readWithConn uses the low-level API of kafka-go, which does not drop every record below its offset.
+func readWithConn(within context.Context, broker string, task task, found chan<- int64) {
+	conn, err := kafka.DialLeader(within, "tcp", broker, task.Topic, 0)
+	check(err)
+	defer conn.Close()
+	for within.Err() == nil {
+		check(conn.SetReadDeadline(time.Now().Add(deadline)))
+		batch := conn.ReadBatchWith(kafka.ReadBatchConfig{MinBytes: 1, MaxBytes: task.MaxBytes, MaxWait: maxWait})
+		for {
+			offset := batch.Offset()
+			value := make([]byte, 100)
+			size, err := batch.Read(value)
+			if err != nil {
+				break
+			}
+			if string(value[:size]) != "{}" {
+				panic(fmt.Sprintf("The value %q after offset %d was never written.", value[:size], offset))
+			}
+			found <- batch.Offset() - 1
+		}
+		batch.Close()
+	}
+}
+
 func readWithSarama(within context.Context, broker string, task task, found chan<- int64) {
 	config := sarama.NewConfig()
 	config.Consumer.Fetch.Default = int32(task.MaxBytes)
 	config.Consumer.MaxWaitTime = maxWait
 	config.Consumer.Return.Errors = true
+	if task.IsCommittedOnly {
+		config.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
 	consumer, err := sarama.NewConsumer([]string{broker}, config)
 	check(err)
 	defer consumer.Close()
@@ -113,7 +142,12 @@ func readWithSarama(within context.Context, broker string, task task, found chan
 }
 
 func readWithFranzGo(within context.Context, broker string, task task, found chan<- int64) {
+	isolation := kgo.ReadUncommitted()
+	if task.IsCommittedOnly {
+		isolation = kgo.ReadCommitted()
+	}
 	client, err := kgo.NewClient(
+		kgo.FetchIsolationLevel(isolation),
 		kgo.SeedBrokers(broker),
 		kgo.ConsumeTopics(task.Topic),
 		kgo.FetchMaxPartitionBytes(int32(task.MaxBytes)),
