@@ -151,8 +151,12 @@ class ViewPartition:
         """Raise NotLeaderError unless this node leads the partition and its high watermark cannot have decreased."""
         if not self._shard.is_leader:
             raise NotLeaderError(self._shard.group.leader_id)
-        if not self._advance_end():
-            raise NotLeaderError
+        if self._advance_end():
+            return
+        if self.viewed.is_indexing:
+            name = self.viewed.topic.name
+            raise NotLeaderError(message=f"Topic {name!r} is being indexed. It accepts writes meanwhile. Retry later.")
+        raise NotLeaderError
 
     @property
     def leader_epoch(self) -> int:

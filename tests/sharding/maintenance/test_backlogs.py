@@ -125,7 +125,7 @@ async def test_writers_and_other_streams_continue_while_a_backlog_is_sealed_also
         await nodes.alter(STREAM)
         await nodes.until_paused(1)
         await nodes.check_waiting()
-        with pytest.raises(NotLeaderError):
+        with pytest.raises(NotLeaderError, match="'s' is being indexed"):
             nodes[1].partition("s.__time")
 
         await nodes.crash(1)
