@@ -396,8 +396,12 @@ class FetchOperation:
         self._store_filtered(entry, gaps)
 
     def _store_filtered(self, entry: PartitionFetch, gaps: GapFilter) -> None:
-        waits_for_a_record = gaps.is_final_gap and self._context.client_id.endswith(KAFKA_GO_CLIENT_SUFFIX)
-        self._store_result(entry, gaps.finish_without_records() if waits_for_a_record else gaps.finish())
+        # kafka-go reads one partition with each request, so its dropped batches need not count against a size limit.
+        is_kafka_go = self._context.client_id.endswith(KAFKA_GO_CLIENT_SUFFIX) and self._state.partition_count == 1
+        if is_kafka_go and gaps.is_final_gap:
+            self._store_result(entry, gaps.finish_without_records())
+            return
+        self._store_result(entry, gaps.finish())
         if gaps.hidden_gap:
             entry.cached.hidden_gap = gaps.hidden_gap
         # The dropped batches count against the size limit, which thus bounds the work of the whole request.
