@@ -133,6 +133,8 @@ def problem_response(status: int, title: str, detail: str, **extensions: object)
 def error_response(error: Exception, *, status: int | None = None, **extensions: object) -> Response:
     """Build the problem+json response for an exception. `status` overrides the status from `PROBLEMS`."""
     problem = classify_error(error)
+    if isinstance(error, sharding.IndexingError):
+        extensions["is_indexing"] = True
     return problem_response(status or problem.status, problem.title, str(error) or problem.title, **extensions)
 
 

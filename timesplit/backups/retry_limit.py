@@ -31,8 +31,9 @@ class TopicRetryLimit:
     def is_reached(self, error: Exception, waited_s: float) -> bool:
         cause = error.__cause__
         is_throttled = isinstance(cause, ProblemError) and cause.status == HTTPStatus.TOO_MANY_REQUESTS
+        is_indexing = isinstance(cause, ProblemError) and cause.problem.get("is_indexing") is True
         # A RemoteStorageError comes from the backup's own bucket.
-        if waited_s < REPEATED_RETRY_S or is_throttled or isinstance(error, RemoteStorageError):
+        if waited_s < REPEATED_RETRY_S or is_throttled or is_indexing or isinstance(error, RemoteStorageError):
             return False
         self._has_outage = self._is_any_node_down()
         if self._has_outage:
