@@ -14,6 +14,7 @@ import errno
 import functools
 import json
 import os
+import stat
 import sys
 import threading
 from collections.abc import Callable, Mapping
@@ -188,23 +189,32 @@ def _prepare_rename(arguments: tuple[Any, ...]) -> None:
     source, target, source_folder, target_folder = arguments
     _check_both_paths(arguments)
     if source_folder == _NO_DESCRIPTOR:
+        if not os.path.lexists(source):
+            return
         _stop_nodes_below(source, "was renamed")
     # A rename can replace a link, but not a directory that has files.
     if target_folder == _NO_DESCRIPTOR and os.path.islink(target):  # noqa: PTH114 - this raises nothing
-        _stop_nodes_below(target, "was replaced by another directory")
+        _stop_nodes_below(target, "was replaced by another directory", successor=source)
 
 
 def _prepare_removal(arguments: tuple[Any, ...]) -> None:
     path, folder = arguments
-    if folder is None and not os.path.islink(path):  # noqa: PTH114 - `rmtree` rejects a link, and this raises nothing
+    try:
+        # `rmtree` rejects a link.
+        is_directory = folder is None and stat.S_ISDIR(os.lstat(path).st_mode)
+    except (OSError, TypeError, ValueError):  # `rmtree` has not checked its argument yet, and may ignore the error.
+        return
+    if is_directory:
         _stop_nodes_below(path, "was removed")
 
 
-def _stop_nodes_below(path: str | bytes, change: str) -> None:
+def _stop_nodes_below(path: str | bytes, change: str, successor: str | bytes | None = None) -> None:
     """Stop this process's nodes before the program that embeds them takes their directories away.
 
     They might otherwise be between a check and its call. They would also create files in the folders that `rmtree` has
     already listed, which would then remain, so that the next node rejected the directory.
+
+    `successor` is the link that will replace `path`. A node continues if that leads to the same data directory.
     """
     if not _open_guards or _get_family() is not None:
         return
@@ -215,8 +225,19 @@ def _stop_nodes_below(path: str | bytes, change: str) -> None:
     except (OSError, RuntimeError):  # The call reports an unusable path itself.
         return
     for guard, real_path in real_paths.items():
-        if real_path.is_relative_to(entry) or Path(guard.path).is_relative_to(named):
+        if Path(guard.path).is_relative_to(named):
+            if successor is None or not _leads_to(guard, successor, Path(guard.path).relative_to(named)):
+                guard.announce(change)
+        elif real_path.is_relative_to(entry):
             guard.announce(change)
+
+
+def _leads_to(guard: DirectoryGuard, link: str | bytes, rest: Path) -> bool:
+    """Return whether the path `rest` below a link is the guarded directory."""
+    try:
+        return _identify(f"{os.fsdecode(link)}/{rest}") == guard.directory_id
+    except OSError:
+        return False
 
 
 _HANDLERS: Final[Mapping[str, _EventHandler]] = {

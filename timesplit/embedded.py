@@ -40,7 +40,7 @@ from gateway.materialized.statements import parse_view_statement
 from gateway.sql.errors import SqlEndedError, SqlMissingError
 from gateway.sql.service import SqlService
 from gateway.strict_mode import check_metadata, make_strict, parse_strict
-from oscompat.directory_guard import DirectoryGuard, guard_current_thread
+from oscompat.directory_guard import DirectoryGuard, guard_current_thread, release_current_thread
 from raft.errors import DirectoryLockedError, SingleMemberOnlyError
 from raft.interfaces import GroupId
 from raft.tasks import start_task
@@ -146,6 +146,8 @@ def _open(path: str | Path, settings: Settings, key: tuple[int, Path]) -> Databa
     guard_workers(node_settings)
     with ExitStack() as stack:
         portal = stack.enter_context(anyio.from_thread.start_blocking_portal("asyncio", {"use_uvloop": True}))
+        # The caller's thread may descend from another node's through a log handler, and that node must keep its guard.
+        portal.call(release_current_thread)
         portal.call(guard_current_thread)
         core = portal.call(_start_core, node_settings)
         stack.callback(portal.call, core.close)

@@ -2,9 +2,11 @@
 
 import os
 import shutil
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import pytest
@@ -130,3 +132,25 @@ def test_the_program_waits_for_its_node_before_it_takes_the_directory_away(locke
     monkeypatch.setattr(locked.guard._closed, "wait", wait_for_stop)
     take_away(real)
     assert seen == [(True, True)]
+
+
+@pytest.mark.parametrize("path", ["", None, "a\0b/c"])
+def test_an_unusable_path_neither_stops_a_node_nor_fails_a_removal_that_ignores_errors(locked, path, monkeypatch):
+    monkeypatch.chdir(locked.data.parent)
+    # Newer versions of `rmtree` ignore only an OSError.
+    with suppress(TypeError, ValueError) if sys.version_info >= (3, 12) else nullcontext():
+        shutil.rmtree(path, ignore_errors=True)
+    with pytest.raises(FileNotFoundError):
+        os.rename("", "other")  # noqa: PTH104 - `Path` would turn this into "."
+    assert locked.guard.find_error() is None
+
+
+@pytest.mark.parametrize(("destination", "is_stopped"), [("real", False), ("real/folder", True)])
+def test_replacing_a_link_stops_a_node_only_if_it_leads_elsewhere(locked, destination, is_stopped, monkeypatch):
+    waits = []
+    monkeypatch.setattr(locked.guard._closed, "wait", waits.append)
+    link = locked.data.with_name("next")
+    link.symlink_to(destination)
+    link.replace(locked.data)
+    assert bool(waits) == is_stopped
+    assert (locked.guard.find_error() is not None) == is_stopped

@@ -172,6 +172,16 @@ def test_a_database_keeps_its_directory_when_the_working_directory_changes(data,
     assert read_numbers(data) == [1, 2]
 
 
+@pytest.mark.usefixtures("no_watch")
+def test_a_database_keeps_its_guard_when_one_of_its_threads_opens_another(data):
+    with timesplit.open(data) as database:
+        portal = database._node._portal
+        portal.call(anyio.to_thread.run_sync, timesplit.open, data.with_name("second")).close()
+        replace(data)
+        with pytest.raises(DirectoryReplacedError):
+            portal.call(anyio.to_thread.run_sync, (data / "new").mkdir)
+
+
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.system)])
 def test_a_server_exits_and_names_the_cause(data, workers):
     server = SupervisorProcess(data, workers) if workers > 1 else NodeProcess(data)
