@@ -59,11 +59,12 @@ class Resolutions:
 class GroupPass:
     """One pass over the groups. `ends` has the copied ends of the mirrors' partitions.
 
-    `outages` explain why some groups could not be compared.
+    `source_ids` has the ids of the topics in Kafka by name. `outages` explain why some groups could not be compared.
     """
 
     ends: Offsets
     promoted: Collection[TopicPartition]
+    source_ids: Mapping[str, str]
     reports: dict[str, GroupReport] = field(default_factory=dict[str, GroupReport])
     denied_in_kafka: set[str] = field(default_factory=set[str])
     outages: list[Exception] = field(default_factory=list[Exception])
@@ -89,9 +90,11 @@ class GroupCopier:
         self._compared: dict[str, Commits] = {}
         self._finished: set[str] = set()
 
-    def copy(self, ends: Offsets, promoted: Collection[TopicPartition], *, is_complete: bool) -> GroupPass:
+    def copy(
+        self, ends: Offsets, promoted: Collection[TopicPartition], source_ids: Mapping[str, str], *, is_complete: bool
+    ) -> GroupPass:
         """Compare the groups that have changed in Kafka, or all if `is_complete`, and copy their offsets."""
-        current = GroupPass(ends, promoted)
+        current = GroupPass(ends, promoted, source_ids)
         if not ends and not promoted:
             return current
         self._target.check_format()
@@ -163,14 +166,27 @@ class GroupCopier:
 
         found = fetch_groups(self._source, states, current)
         current.add_source_failures(found)
+        changed_topics = self._find_changed_topics(found, current)
+        if changed_topics:
+            message = f"Topic {min(changed_topics)} is unavailable at the source, or was recreated there."
+            current.outages.append(SourceUnavailableError(message))
         outdated: list[ListedGroup] = []
-        for group, commits in found.commits.items():
+        for group, all_commits in found.commits.items():
+            commits = {key: commit for key, commit in all_commits.items() if commit.topic not in changed_topics}
             try:
                 if not self._copy_group(group, states[group], commits, current):
                     outdated.append(group)
             except (RetriableError, RetriesExhaustedError) as error:
                 current.outages.append(error)
         return outdated
+
+    def _find_changed_topics(self, found: SourceGroups, current: GroupPass) -> set[str]:
+        """Return the mirrors whose commits may belong to a recreated topic, because OffsetFetch has only names."""
+        names = {key[0] for commits in found.commits.values() for key in commits if key in current.ends}
+        if not names:
+            return set()
+        described = self._source.describe(names).found
+        return {name for name in names if name not in described or described[name].topic_id != current.source_ids[name]}
 
     def _copy_group(self, group: ListedGroup, state: MirroredGroup, commits: Commits, current: GroupPass) -> bool:
         """Return False if nothing was done, because `state` is outdated."""

@@ -104,7 +104,8 @@ class Mirror(ExitStack):
                 if is_complete:
                     reported.clear()
                 ends, promoted = self._list_positions(), self._list_promoted()
-                groups = self._threads.submit(self._copy_groups, ends, promoted, is_complete=is_complete)
+                source_ids = self._list_source_ids()
+                groups = self._threads.submit(self._copy_groups, ends, promoted, source_ids, is_complete=is_complete)
 
     def _warn_about_groups(self, finished: GroupPass, reported: set[tuple[str, Severity]]) -> None:
         """Warn once about each group that is not in `reported`, although the offsets in its reason keep changing."""
@@ -142,7 +143,7 @@ class Mirror(ExitStack):
         ends, promoted = self._list_positions(), self._list_promoted()
 
         def attempt() -> dict[str, GroupReport]:
-            finished = self._copy_groups(ends, promoted, is_complete=True)
+            finished = self._copy_groups(ends, promoted, self._list_source_ids(), is_complete=True)
             if finished.outages:
                 raise finished.outages[0]
             if ends:
@@ -151,15 +152,22 @@ class Mirror(ExitStack):
 
         return retry.call_with_retry("copying groups", attempt, _OUTAGES)
 
-    def _copy_groups(self, ends: Offsets, promoted: set[TopicPartition], *, is_complete: bool) -> GroupPass:
+    def _copy_groups(
+        self, ends: Offsets, promoted: set[TopicPartition], source_ids: Mapping[str, str], *, is_complete: bool
+    ) -> GroupPass:
         try:
             with retry.limit_retries(lambda _, waited_s: waited_s >= BUSY_S):
-                return self._groups.copy(ends, promoted, is_complete=is_complete)
+                return self._groups.copy(ends, promoted, source_ids, is_complete=is_complete)
         except _OUTAGES as error:
-            return GroupPass(ends, promoted, outages=[error])
+            return GroupPass(ends, promoted, source_ids, outages=[error])
 
     def _list_promoted(self) -> set[TopicPartition]:
-        return {key for one in self.topics.values() if one.is_promoted for key in one.ends}
+        """Return the partitions of promoted topics, except those that exist only in Kafka and so have no origins."""
+        promoted = [topic for topic in self.topics.values() if topic.is_promoted]
+        return {key for topic in promoted for key in topic.ends if key[1] < len(topic.logs)}
+
+    def _list_source_ids(self) -> dict[str, str]:
+        return {name: topic.source_id for name, topic in self.topics.items()}
 
     def _list_positions(self) -> Offsets:
         active = (one for one in self.topics.values() if one.is_active)

@@ -24,6 +24,7 @@ from timesplit.errors import TimesplitError
 from timesplit.mirrors.brokers import SourceError
 from timesplit.mirrors.groups import GroupCopier, Resolutions
 from timesplit.mirrors.source import Source, load_servers
+from timesplit.mirrors.target import MirrorTarget
 from timesplit.mirrors.target_groups import TargetGroups
 
 from .test_mirror import Pair, clusters, events, short_pauses  # noqa: F401 - a fixture
@@ -319,6 +320,32 @@ async def test_a_new_process_reports_every_commit_in_kafka_since_the_promotion(t
         assert set((await read_offsets(pair, *late)).values()) == {9}
 
 
+async def test_a_partition_that_kafka_got_after_the_promotion_does_not_block_the_other_topics_of_a_group(tmp_path):
+    async with clusters(tmp_path, "promoted", "t") as (pair, kafka):
+        await pair.once()
+        await pair.mirror("promote", topics="promoted")
+        kafka.add_partitions("promoted", 2)
+        kafka.commit("g", "promoted", 1, 0)
+        kafka.commit("g", "t", 0, 2)
+        assert await pair.mirror("promote", "--keep-offsets-of", "g") == {}
+        assert await read_offsets(pair, "g") == {"g": 2}
+
+
+async def test_an_offset_in_a_topic_that_kafka_has_recreated_is_not_copied_to_the_old_records(tmp_path):
+    def check():
+        with open_copier(pair) as copier:
+            assert copier.copy(ENDS, (), source_ids, is_complete=True).outages
+
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        kafka.commit("g", "t", 0, 3)
+        await pair.once()
+        source_ids = await asyncio.to_thread(read_source_ids, pair)
+        kafka.create("t")
+        kafka.commit("g", "t", 0, 9)
+        await asyncio.to_thread(check)
+        assert await read_offsets(pair, "g") == {"g": 3}
+
+
 @pytest.mark.parametrize("rival", ["client", "second mirror"])
 async def test_a_write_between_the_read_and_the_copy_is_not_overwritten(tmp_path, rival):
     async with clusters(tmp_path, "t") as (pair, kafka):
@@ -347,7 +374,12 @@ async def test_a_write_between_the_read_and_the_copy_is_not_overwritten(tmp_path
 
 def copy_once(pair):
     with open_copier(pair) as copier:
-        return copier.copy(ENDS, (), is_complete=True)
+        return copier.copy(ENDS, (), read_source_ids(pair), is_complete=True)
+
+
+def read_source_ids(pair):
+    topics = MirrorTarget(pair.nodes.client()).list_topics()
+    return {name: topic.mirror.source.topic_id for name, topic in topics.items()}
 
 
 @contextmanager
@@ -361,15 +393,16 @@ def open_copier(pair):
 
 async def test_unchanged_groups_cost_no_request_and_an_unavailable_coordinator_delays_only_its_own(tmp_path):
     def check():
+        source_ids = read_source_ids(pair)
         with open_copier(pair) as copier:
-            assert not copier.copy(ENDS, (), is_complete=True).outages
+            assert not copier.copy(ENDS, (), source_ids, is_complete=True).outages
             kafka.commit("changed", "t", 0, 6)
             with patch.object(TargetGroups, "read", autospec=True, side_effect=TargetGroups.read) as read:
-                copier.copy(ENDS, (), is_complete=False)
+                copier.copy(ENDS, (), source_ids, is_complete=False)
             assert [call.args[1] for call in read.call_args_list] == ["changed"]
             kafka.commit("changed", "t", 0, 7)
             kafka.down.add(1 - kafka.find_coordinator("changed"))
-            assert copier.copy(ENDS, (), is_complete=False).outages
+            assert copier.copy(ENDS, (), source_ids, is_complete=False).outages
 
     async with clusters(tmp_path, "t") as (pair, kafka):
         await pair.once()
