@@ -13,15 +13,16 @@ Native libraries bypass the hook, so give them an open file instead of a path to
 import errno
 import functools
 import json
+import logging
 import os
 import stat
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
-from weakref import WeakKeyDictionary
 
 FileId = tuple[int, int]
 """A device and an inode number."""
@@ -57,6 +58,7 @@ class DirectoryGuard:
         self._prefix = f"{self.path}/"
         self._change = ""
         self._closed = threading.Event()
+        self.on_announced: Callable[[], object] | None = None
 
     @classmethod
     def register(cls, lock_path: str, lock_descriptor: int) -> "DirectoryGuard":
@@ -76,6 +78,9 @@ class DirectoryGuard:
     def announce(self, change: str) -> None:
         """Treat the directory as gone, and block until its node has noticed that and stopped."""
         self._change = self._change or change
+        on_announced = self.on_announced
+        if on_announced is not None:
+            on_announced()
         self._closed.wait(STOP_WAIT_S)
 
     def check_access(self, path: str) -> None:
@@ -118,21 +123,27 @@ class _ThreadFamily:
     guard: DirectoryGuard | None = None
 
 
-_families: WeakKeyDictionary[threading.Thread, _ThreadFamily] = WeakKeyDictionary()
+class _CurrentThread(threading.local):
+    family: _ThreadFamily | None = None
+
+
+_current: Final = _CurrentThread()
 _open_guards: list[DirectoryGuard] = []
 os.register_at_fork(after_in_child=_open_guards.clear)
 
 
 def guard_current_thread(guard: DirectoryGuard | None = None) -> None:
     """Confine this thread and the threads that it starts to `guard`, or to the directory that they lock next."""
-    _families.setdefault(threading.current_thread(), _ThreadFamily()).guard = guard
+    if _current.family is None:
+        _current.family = _ThreadFamily()
+    _current.family.guard = guard
     _install_hook()
     _track_new_threads()
 
 
 def release_current_thread() -> None:
     """Undo `guard_current_thread` for this thread. The threads that it has started stay confined."""
-    _families.pop(threading.current_thread(), None)
+    _current.family = None
 
 
 def export_guard() -> bytes:
@@ -153,7 +164,7 @@ def import_guard(exported: bytes) -> None:
 
 
 def _get_family() -> _ThreadFamily | None:
-    return _families.get(threading.current_thread())
+    return _current.family
 
 
 def _identify(file: str | int) -> FileId:
@@ -173,7 +184,7 @@ def _compare(path: str, expected: FileId, if_missing: str, if_different: str) ->
 
 def _check_path(arguments: tuple[Any, ...]) -> None:
     # An argument may also be a descriptor. It refers to a file that was checked when it was opened.
-    if not _families or isinstance(arguments[0], int | None):
+    if isinstance(arguments[0], int | None):
         return
     family = _get_family()
     if family is not None and family.guard is not None:
@@ -189,12 +200,31 @@ def _prepare_rename(arguments: tuple[Any, ...]) -> None:
     source, target, source_folder, target_folder = arguments
     _check_both_paths(arguments)
     if source_folder == _NO_DESCRIPTOR:
-        if not os.path.lexists(source):
+        if not _may_rename(source, target, target_folder):
             return
         _stop_nodes_below(source, "was renamed")
     # A rename can replace a link, but not a directory that has files.
     if target_folder == _NO_DESCRIPTOR and os.path.islink(target):  # noqa: PTH114 - this raises nothing
         _stop_nodes_below(target, "was replaced by another directory", successor=source)
+
+
+def _may_rename(source: str | bytes, target: str | bytes, target_folder: int) -> bool:
+    """Return False if a rename is bound to fail, so that no node is stopped for it."""
+    if not os.path.lexists(source):
+        return False
+    if target_folder != _NO_DESCRIPTOR or not _open_guards or _get_family() is not None:
+        return True
+    source_path, target_path = Path(os.fsdecode(source)), Path(os.fsdecode(target))
+    try:
+        source_status = source_path.lstat()
+        if target_path.parent.stat().st_dev != source_status.st_dev:
+            return False
+        if not stat.S_ISDIR(source_status.st_mode) or not os.path.lexists(target):
+            return True
+        # A directory can replace only an empty directory.
+        return stat.S_ISDIR(target_path.lstat().st_mode) and not any(target_path.iterdir())
+    except OSError:
+        return False
 
 
 def _prepare_removal(arguments: tuple[Any, ...]) -> None:
@@ -276,8 +306,26 @@ def _track_new_threads() -> None:
 
     @functools.wraps(start)
     def start_in_family(self: threading.Thread) -> None:
-        if (family := _get_family()) is not None:
-            _families[self] = family
+        family = _get_family()
+        if family is not None and not _is_in_log_handler():
+            _join_family_first(self, family)
         start(self)
 
     threading.Thread.start = start_in_family
+
+
+def _join_family_first(thread: threading.Thread, family: _ThreadFamily) -> None:
+    run = thread.run
+
+    def run_in_family() -> None:
+        _current.family = family
+        # This ends the reference cycle through the thread.
+        del vars(thread)["run"]
+        run()
+
+    vars(thread)["run"] = run_in_family
+
+
+def _is_in_log_handler() -> bool:
+    """Return whether the caller is a log handler. That is the embedding program's code, and so are its threads."""
+    return any(frame.f_code is logging.Handler.handle.__code__ for frame, _ in traceback.walk_stack(None))

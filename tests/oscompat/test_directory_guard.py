@@ -1,5 +1,6 @@
 """Guarded threads cannot use a directory that has taken the place of the locked one."""
 
+import logging
 import os
 import shutil
 import sys
@@ -104,6 +105,23 @@ def test_a_thread_that_outlives_the_lock_cannot_write(locked):
     locked.guard.close()
     with pytest.raises(DirectoryReplacedError, match="released"):
         locked.call_in_new_thread(CALLS["write"])
+
+
+def test_a_thread_that_a_log_handler_starts_belongs_to_the_program(locked):
+    with ThreadPoolExecutor(1) as pool:
+        handler = logging.Handler()
+        handler.emit = lambda _record: pool.submit(int)
+        locked.thread.submit(handler.handle, logging.makeLogRecord({})).result()
+        locked.guard.close()
+        pool.submit(CALLS["read"], locked.data).result()
+
+
+@pytest.mark.parametrize("target", ["full", "outside", "missing/name"])
+def test_a_rename_that_fails_does_not_stop_a_node(locked, tmp_path, target):
+    (tmp_path / "full" / "child").mkdir(parents=True)
+    with pytest.raises(OSError, match=target):
+        locked.data.resolve().rename(tmp_path / target)
+    assert locked.guard.find_error() is None
 
 
 def test_changing_permissions_and_making_backups_does_not_stop_a_node(locked, tmp_path):

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from oscompat.directory_guard import DirectoryGuard, DirectoryReplacedError
@@ -16,8 +17,22 @@ def start_directory_watch(
     """Call `on_replaced` once the directory is gone. Until then, the guard makes the node's calls fail."""
 
     async def watch() -> None:
-        while (error := guard.find_error()) is None:  # noqa: ASYNC110 - no portable event covers all of a path
-            await asyncio.sleep(CHECK_INTERVAL_S)
+        loop, announced = asyncio.get_running_loop(), asyncio.Event()
+
+        def wake() -> None:
+            # The loop may have closed meanwhile.
+            with suppress(RuntimeError):
+                loop.call_soon_threadsafe(announced.set)
+
+        guard.on_announced = wake
+        try:
+            # No portable event covers all of a path, so only the embedding program's own changes are announced.
+            while (error := guard.find_error()) is None:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(CHECK_INTERVAL_S):
+                        await announced.wait()
+        finally:
+            guard.on_announced = None
         on_replaced(error)
 
     return start_task("watch the data directory", watch())
