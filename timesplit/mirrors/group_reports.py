@@ -62,6 +62,13 @@ def report_group(name: str, comparisons: Sequence[Comparison]) -> GroupReport | 
                 f" offsets here instead, run `mirror run --once` or `mirror promote` with {keep}."
             )
             return GroupReport(Severity.CONFLICT, reason, unsafe_topics)
+        case Outcome.UNMOVED if worst.here.offset == NO_OFFSET and origin.source_offset is None:
+            reason = (
+                f"{difference} The topic is promoted, and the group has either committed in Kafka since, or expired"
+                " here. If it is still in use, set its offsets with `timesplit groups reset` and move its consumers."
+                f" Then run `mirror run --once` with {keep} to end this report."
+            )
+            return GroupReport(Severity.PROBLEM, reason)
         case Outcome.UNMOVED:
             topics = {row.kafka.topic for row in differing if row.decision.outcome is Outcome.UNMOVED}
             reason = (

@@ -86,6 +86,7 @@ class GroupCopier:
         self._source = source
         self._target = target
         self._resolutions = resolutions
+        self.renews_copies = False
         # The commits in Kafka at each group's last comparison, and the groups that need no other until these change.
         self._compared: dict[str, Commits] = {}
         self._finished: set[str] = set()
@@ -226,6 +227,7 @@ class GroupCopier:
             has_members_in_kafka=group.has_members,
             is_deleted_here=is_deleted(state),
             resolution=self._resolutions.choose(group.name),
+            renews_copies=self.renews_copies,
         )
         offsets = {(row.topic, row.partition): row for row in state.offsets}
         seen = self._compared.get(group.name, {})

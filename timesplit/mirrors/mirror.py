@@ -119,6 +119,8 @@ class Mirror(ExitStack):
     def catch_up(self, *, is_promotion: bool = False) -> None:
         """Copy up to the current ends, or up to a transaction that stays open. A topic that is stuck gets a problem."""
         self._discovery.creates_topics = not is_promotion
+        # Nothing is copied after a promotion, so an offset must not expire here before its group has had time to move.
+        self._groups.renews_copies = is_promotion
         self._next_round_s = self._next_discovery_s = 0.0
         for topic in self.topics.values():
             topic.goal = topic.latest = topic.backlog = topic.caught_up_ms = None

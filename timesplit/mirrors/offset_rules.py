@@ -44,10 +44,13 @@ class Outcome(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupFacts:
+    """With `renews_copies`, an offset that follows Kafka is committed even if it is unchanged."""
+
     has_members_here: bool
     has_members_in_kafka: bool
     is_deleted_here: bool
     resolution: Resolution
+    renews_copies: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +111,8 @@ def _copy(here: MirroredOffset, kafka: Commit, copied_end: int, group: GroupFact
     outcome = Outcome.SETTLED if offset == kafka.offset else Outcome.CAPPED
     origin = OffsetOrigin(OffsetWriter.MIRROR, kafka.offset)
 
-    needs_commit = offset != here.offset or (kafka.metadata != here.metadata and not group.has_members_here)
+    needs_refresh = kafka.metadata != here.metadata or group.renews_copies
+    needs_commit = offset != here.offset or (needs_refresh and not group.has_members_here)
     if not needs_commit:
         return Decision(outcome, _change_origin(here, origin))
     if not group.has_members_here:

@@ -12,6 +12,7 @@ import pytest
 
 from gateway.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from raft.formats import Release
+from sharding.groups.commands import SweepGroups
 from tests.support.backup_nodes import backup_nodes
 from tests.support.fake_kafka import FakeKafka
 from tests.support.polling import wait_until
@@ -161,6 +162,21 @@ async def test_a_conflict_is_reported_and_stops_the_promotion_only_if_records_wo
         assert await pair.mirror("promote", "--keep-offsets-of", "started.*") == {}
         assert get_conflicts(pair) == ["repeats"]
         assert await read_offsets(pair, *before) == before | {"app (v2)": 3}
+
+
+async def test_a_promotion_restarts_the_expiry_of_copied_offsets(tmp_path):
+    async with clusters(tmp_path, "t") as (pair, kafka):
+        kafka.commit("g", "t", 0, 5)
+        await pair.once()
+        node = pair.nodes.node(1)
+        shard = node.shards[node.shard_access.get_slot_shard_id("group", "g")]
+        await shard.submit(SweepGroups(["g"], now_ms=1, before_ms=0))
+        await pair.mirror("promote")
+        await shard.submit(SweepGroups(["g"], now_ms=2, before_ms=1))
+        assert await read_offsets(pair, "g") == {"g": 5}
+        await shard.submit(SweepGroups(["g"], now_ms=3, before_ms=2))
+        await pair.once()
+        assert "expired here" in get_reasons(pair)["g"]
 
 
 async def test_a_deleted_group_gets_no_offset_in_a_further_topic(tmp_path):
