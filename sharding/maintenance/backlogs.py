@@ -36,7 +36,9 @@ def measure_backlog(local: LocalTopic, build: IndexBuild, size: StreamSize, time
             continue
         cut_offset = sealed.cut_offset(number)
         carried_count = parts[number].carried_count if number < len(parts) else 0
-        unindexed_count = max(0, end_offset - max(cut_offset, partition.indexed_offset))
+        # Few compacted offsets may still have a record. Counting them all would pause an index that fits, forever.
+        compacted_end = _find_compacted_end(local, number, time.topics)
+        unindexed_count = max(0, end_offset - max(cut_offset, partition.indexed_offset, compacted_end))
         if partition.indexed_offset < cut_offset:
             # Below the cut, the index takes only the events that the last seal has carried over.
             unindexed_count += max(0, carried_count - partition.event_count)
@@ -63,6 +65,12 @@ async def seal_backlog(local: LocalTopic, time: TimeServices) -> None:
         await time.sealer.end_split(topic.topic_id, TIMESTAMP_MS_MIN, allow_empty=True)
     else:
         await time.notifier.end_split(topic, TIMESTAMP_MS_MIN, is_urgent=True)
+
+
+def _find_compacted_end(local: LocalTopic, partition: int, topics: LocalTopics) -> int:
+    """Return the offset below which a partition was compacted, or 0 if it was not or is not on this node."""
+    shards = topics.list_local_shards(local.topic)
+    return max((shard.find_compacted_end(local.topic.topic_id, partition) for shard in shards), default=0)
 
 
 def _list_sealed_parts(local: LocalTopic) -> Sequence[PartitionPart]:

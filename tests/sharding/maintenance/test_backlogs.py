@@ -9,6 +9,7 @@ from gateway.materialized import runner
 from sharding.api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel
 from sharding.errors import IndexingError, NotLeaderError, TimedOutError
 from sharding.maintenance.memory_rules import MemoryState
+from sharding.packs import compactor
 from sharding.streams import live_index, query_snapshots
 from sharding.streams.live_index import LivePartition
 from sharding.topics.configs import schema_configs
@@ -16,6 +17,7 @@ from store.model.events import Record
 from store.model.queries import AggregateQuery
 from store.model.schema import Schema
 from tests.sharding.remote.pack_sites import EVICTED
+from tests.support import partitions
 from tests.support.environments import merge_in_thread
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.node_cluster import wall_ms
@@ -265,3 +267,23 @@ async def test_a_materialized_view_and_a_second_create_wait_for_the_seal_without
 
         await second
         await nodes.wait_for(has_row, "the backfill")
+
+
+async def test_a_stream_that_was_compacted_is_indexed_if_its_remaining_records_fit(tmp_path, monkeypatch):
+    monkeypatch.setattr(compactor, "DIRTY_BYTES_MIN", 1)
+    monkeypatch.setattr(compactor, "LAG_MS_MIN", 0)
+    monkeypatch.setattr(compactor, "CLOCK_MS", -3_600_000)
+    async with backlog_cluster(tmp_path, [[1]], is_empty=True, **{"cleanup.policy": "compact"}) as nodes:
+        leader = await nodes.wait_for_leader("s")
+        log = leader.partition("s", 0)
+        # Compaction leaves only the first tenth of each batch, and the last record of all.
+        kept_count = BATCH_RECORDS // 10
+        for number in range(2 * BATCH_COUNT):
+            keys = [b"%d-%d" % (number, row) if row < kept_count else b"shared" for row in range(BATCH_RECORDS)]
+            records = [Record(row, 1_000, key, b'{"n":1}') for row, key in enumerate(keys)]
+            await partitions.append(log, records, now_ms=leader.now_ms())
+        await leader.node.maintenance.packer.rewriter.rewrite_due()
+        assert log.shard.find_compacted_end(nodes.topic("s").topic_id.bytes, 0) == log.high_watermark
+
+        await nodes.alter(STREAM | {"cleanup.policy": "delete", "retention.ms": "-1"})
+        assert await nodes.count() == 2 * BATCH_COUNT * kept_count + 1
