@@ -67,6 +67,14 @@ async def seal_backlog(local: LocalTopic, time: TimeServices) -> None:
         await time.notifier.end_split(topic, TIMESTAMP_MS_MIN, is_urgent=True)
 
 
+def find_seal_error(local: LocalTopic, time: TimeServices) -> str | None:
+    """Return the last error of a topic's seal if that keeps failing. Only the leader of partition 0 knows it."""
+    failure = time.sealer.failures.get(local.topic.topic_id)
+    if failure is None or failure.attempt_count < SEAL_ATTEMPTS_MAX:
+        return None
+    return failure.message
+
+
 def _find_compacted_end(local: LocalTopic, partition: int, topics: LocalTopics) -> int:
     """Return the offset below which a partition was compacted, or 0 if it was not or is not on this node."""
     shards = topics.list_local_shards(local.topic)
@@ -83,8 +91,7 @@ def _list_sealed_parts(local: LocalTopic) -> Sequence[PartitionPart]:
 
 def _can_seal(local: LocalTopic, time: TimeServices) -> bool:
     topic_id = local.topic.topic_id
-    failure = time.sealer.failures.get(topic_id)
-    is_failing = failure is not None and failure.attempt_count >= SEAL_ATTEMPTS_MAX
+    is_failing = find_seal_error(local, time) is not None
     can_have_leader = time.topics.find_leader(topic_id) is not None or time.topics.has_majority(local.topic)
     return time.topics.makes_runs(local.topic) and can_have_leader and not is_failing
 

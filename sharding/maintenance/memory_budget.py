@@ -26,7 +26,7 @@ from ..streams.index_build import IndexBuild
 from ..streams.local_topics import LocalTopic, StreamTopic
 from ..streams.time_services import TimeServices
 from . import memory_rules
-from .backlogs import measure_backlog, seal_backlog
+from .backlogs import find_seal_error, measure_backlog, seal_backlog
 from .disk_messages import format_size
 from .memory_meter import MemoryMeter, count_pending_events
 from .memory_rules import BacklogMemory, MemoryState, Relief
@@ -214,6 +214,7 @@ class MemoryBudget:
             local = self._time.topics.by_id.get(topic_id)
             if local is None or local.index_build is None or not local.live.exists:
                 continue
+            local.index_build.seal_error = find_seal_error(local, self._time)
             if local.is_indexing:
                 backlogs[local.index_build] = measure_backlog(local, local.index_build, size, self._time)
             else:

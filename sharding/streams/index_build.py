@@ -28,6 +28,8 @@ class IndexBuild:
     ) -> None:
         # Set by the memory budget while the index is paused until the backlog is sealed.
         self.awaits_seal = False
+        # Set by the memory budget to the error of the backlog's seal, while that keeps failing on this node.
+        self.seal_error: str | None = None
         self._live = live
         self._get_last_tick = get_last_tick
         self._started_ms = now_ms

@@ -265,6 +265,13 @@ class LiveIndexer:
                 f"The node has no memory to index more events of stream {topic.name!r}, so its queries and views wait."
                 " Its events cannot be sealed, because it was compacted. Raise memory_bytes_max."
             )
+        local = self._topics.by_id.get(topic_id)
+        build = None if local is None else local.index_build
+        if build is not None and build.seal_error is not None:
+            return (
+                f"The stored records of stream {topic.name!r} do not fit in memory, so its queries and views wait until"
+                f" they are sealed. That keeps failing: {build.seal_error}"
+            )
         remedy = "Let its mirror catch up" if self._topics.has_backlog(topic) else "Lower the stream's lateness.ms"
         return (
             f"The node has no memory to index more events of stream {topic.name!r}, so its queries and views wait."

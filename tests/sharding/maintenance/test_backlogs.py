@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import pytest
 
@@ -12,6 +13,7 @@ from sharding.maintenance.memory_rules import MemoryState
 from sharding.packs import compactor
 from sharding.streams import live_index, query_snapshots
 from sharding.streams.live_index import LivePartition
+from sharding.streams.runs.seal_job import SealSpaceError, SplitToSeal
 from sharding.topics.configs import schema_configs
 from store.model.events import Record
 from store.model.queries import AggregateQuery
@@ -267,6 +269,17 @@ async def test_a_materialized_view_and_a_second_create_wait_for_the_seal_without
 
         await second
         await nodes.wait_for(has_row, "the backfill")
+
+
+async def test_a_query_names_the_error_of_a_seal_that_keeps_failing(tmp_path):
+    async with backlog_cluster(tmp_path, [[1], [1]]) as nodes:
+        with patch.object(SplitToSeal, "make_job", side_effect=SealSpaceError("The disk is too small.")):
+            await nodes.alter(STREAM)
+            await nodes.until_paused(1)
+            await nodes.until(lambda: not nodes.get_local(1).awaits_seal, what="several attempts have failed")
+            with pytest.raises(TimedOutError, match="The disk is too small"):
+                await nodes.stream(1, "s").aggregate(AggregateQuery())
+        await nodes.check_result()
 
 
 async def test_a_stream_that_was_compacted_is_indexed_if_its_remaining_records_fit(tmp_path, monkeypatch):
