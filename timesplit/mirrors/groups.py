@@ -227,7 +227,8 @@ class GroupCopier:
             has_members_in_kafka=group.has_members,
             is_deleted_here=is_deleted(state),
             resolution=self._resolutions.choose(group.name),
-            renews_copies=self.renews_copies,
+            # A cluster without origins does not show a group's members, and would reject the renewal for them.
+            renews_copies=self.renews_copies and self._target.has_origins,
         )
         offsets = {(row.topic, row.partition): row for row in state.offsets}
         seen = self._compared.get(group.name, {})

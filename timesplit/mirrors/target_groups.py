@@ -35,21 +35,21 @@ class TargetGroups:
     def __init__(self, client: NodeClient, kafka: KafkaCluster) -> None:
         self._client = client
         self._kafka = kafka
-        self._has_origins = False
+        self.has_origins = False
 
     def check_format(self) -> None:
         """Notice when the cluster's upgrade has finished."""
-        if not self._has_origins:
+        if not self.has_origins:
             data_format = cast("int", self._client.request_object("GET", "/cluster").get("format", 0))
-            self._has_origins = data_format >= ORIGINS_MIN_FORMAT
+            self.has_origins = data_format >= ORIGINS_MIN_FORMAT
 
     def list_tracked(self) -> list[str]:
         """Return the groups whose offsets have known origins."""
-        return list_mirrored_groups(self._client) if self._has_origins else []
+        return list_mirrored_groups(self._client) if self.has_origins else []
 
     def read(self, group: str) -> MirroredGroup:
         try:
-            if self._has_origins:
+            if self.has_origins:
                 return read_mirrored_group(self._client, group)
             return MirroredGroup([MirroredOffset(*commit) for commit in self._kafka.fetch_commits(group)])
         except RetriableError:
@@ -60,7 +60,7 @@ class TargetGroups:
     def change(self, group: str, changes: Sequence[OffsetChange]) -> bool:
         """Apply all changes, or return False if the group has changed since it was read."""
         try:
-            if self._has_origins:
+            if self.has_origins:
                 return change_mirrored_group(self._client, group, changes)
             self._commit(group, changes)
         except RetriableError:
