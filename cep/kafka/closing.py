@@ -98,14 +98,12 @@ class ClosingConsumer(aiokafka.AIOKafkaConsumer):
 async def close_all(*closings: Coroutine[Any, Any, None]) -> None:
     """Close clients concurrently, and ignore their errors, because a client that has failed may also fail to close.
 
-    A cancellation is passed on only after each closing has begun. With `asyncio.gather`, some might never run.
+    A cancellation is passed on only after each closing has begun. Without the shield, some might never run.
     """
-    tasks = [asyncio.create_task(closing) for closing in closings]
-    if not tasks:
-        return
+    all_closed = asyncio.gather(*closings, return_exceptions=True)
     try:
-        await asyncio.wait(tasks)
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.shield(all_closed)
+    except asyncio.CancelledError:
+        all_closed.cancel()
+        await all_closed
+        raise
