@@ -305,7 +305,7 @@ class Catalog:
         self.balancing = BalancingState()
         self.sync = SyncCatalog()
         self.remote = RemoteCatalog()
-        self.remote.forgets_emptied_topics = True
+        self.remote.follow_format(FIRST_ROLLING_FORMAT)
         # By topic id. Those of deleted topics stay, for their backups.
         self.ledgers: dict[bytes, ErasureLedger] = {}
         self.forgotten_erasure_ms = 0
@@ -586,7 +586,7 @@ class Catalog:
                 configs = {name: text for name, text in topic.configs.items() if name != REMOTE_STORAGE}
                 self._put(msgspec.structs.replace(topic, configs=configs))
         self.format = number
-        self.remote.forgets_emptied_topics = number < EMPTIED_TOPICS_MIN_FORMAT
+        self.remote.follow_format(number)
         if self.allows_spread_streams:
             self.stream_counts.clear()
         for topic in self.topics.values():
@@ -1002,7 +1002,7 @@ class Catalog:
         self.balancing = saved.balancing
         self.sync = saved.sync
         self.remote = saved.remote
-        self.remote.forgets_emptied_topics = saved.format < EMPTIED_TOPICS_MIN_FORMAT
+        self.remote.follow_format(saved.format)
         self.ledgers = saved.ledgers
         self.forgotten_erasure_ms = saved.forgotten_erasure_ms
         self.caught_up_ms = saved.caught_up_ms

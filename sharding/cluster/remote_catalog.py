@@ -282,6 +282,9 @@ class RemoteCatalog(msgspec.Struct, array_like=True, dict=True):
         if starts and (not known or starts[-1][1] >= known[-1][1]):
             self.term_starts[shard_id] = starts
 
+    def follow_format(self, data_format: int) -> None:
+        self.forgets_emptied_topics = data_format < EMPTIED_TOPICS_MIN_FORMAT
+
     def get_topic(self, topic_id: bytes) -> RemoteTopic:
         return self.topics.get(topic_id) or self.emptied_topics.get(topic_id, NO_OBJECTS)
 

@@ -26,6 +26,7 @@ def merge_journal(catalog: Catalog, contents: BucketContents) -> dict[bytes, str
     # A later upgrade would remove the settings that early formats ignored, such as `remote.storage.enable`.
     if not catalog.upgrade_format(journal.head.format):
         catalog.format = max(catalog.format, journal.head.format)
+        remote.follow_format(catalog.format)
     remote.url, remote.prefix, remote.conflict = contents.url, contents.prefix, RECOVERY_CONFLICT
     catalog.next_producer_id = max(catalog.next_producer_id, journal.head.next_producer_id)
     for shard_id, starts in journal.term_starts.items():
