@@ -58,7 +58,7 @@ class DirectoryGuard:
         self._prefix = f"{self.path}/"
         self._change = ""
         self._closed = threading.Event()
-        self.on_announced: Callable[[], object] | None = None
+        self.observers: list[Callable[[], object]] = []
 
     @classmethod
     def register(cls, lock_path: str, lock_descriptor: int) -> "DirectoryGuard":
@@ -76,11 +76,10 @@ class DirectoryGuard:
             _open_guards.remove(self)
 
     def announce(self, change: str) -> None:
-        """Treat the directory as gone, and block until its node has noticed that and stopped."""
+        """Treat the directory as gone, call the `observers`, and block until its node has noticed that and stopped."""
         self._change = self._change or change
-        on_announced = self.on_announced
-        if on_announced is not None:
-            on_announced()
+        for observer in tuple(self.observers):
+            observer()
         self._closed.wait(STOP_WAIT_S)
 
     def check_access(self, path: str) -> None:

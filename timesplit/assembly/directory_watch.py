@@ -24,7 +24,7 @@ def start_directory_watch(
             with suppress(RuntimeError):
                 loop.call_soon_threadsafe(announced.set)
 
-        guard.on_announced = wake
+        guard.observers.append(wake)
         try:
             # No portable event covers all of a path, so only the embedding program's own changes are announced.
             while (error := guard.find_error()) is None:
@@ -32,7 +32,7 @@ def start_directory_watch(
                     async with asyncio.timeout(CHECK_INTERVAL_S):
                         await announced.wait()
         finally:
-            guard.on_announced = None
+            guard.observers.remove(wake)
         on_replaced(error)
 
     return start_task("watch the data directory", watch())
