@@ -18,6 +18,8 @@ ALLOWED = {
     "gateway/postgres/portals.py": {"_check_access"},
     # The state of one worker: set only while it is idle in its pool.
     "sharding/runtime/workers.py": {"evict"},
+    # The state of one connection: set only while its SASL session has a lifetime.
+    "timesplit/clients/connection.py": {"_log_in_again"},
     # A number, which replaces the status of a framed response.
     "timesplit/clients/http_api.py": {"status"},
     # Hooks of the interpreter.

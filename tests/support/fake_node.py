@@ -306,6 +306,8 @@ class FakeGroups:
         member_id: str,
         instance_id: str | None,
         offsets: Mapping[tuple[str, int], CommittedOffset],
+        *,
+        is_writer_known: bool = True,
     ) -> None:
         self._raise_if_rejecting()
         if generation >= 0:

@@ -284,7 +284,7 @@ async def test_two_leaders_that_merge_the_same_split_publish_one_of_them(
         assert moved.value.leader_id == 2
         await cluster.until(lambda: find_manifest(cluster, 3, topic, 0) is not None)
         await collect_files(cluster.services[2])
-        assert await anyio.Path(jobs[1].slices[0].path).exists(), "A running job keeps its input."
+        assert await anyio.Path(jobs[1].segments[0]).exists(), "A running job keeps its input."
         gates[1].set()
         await cluster.until(lambda: has_failed.is_set() or not does_the_other_fail)
         await cluster.settle(topic)
