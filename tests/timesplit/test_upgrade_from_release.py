@@ -35,13 +35,13 @@ pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
 START_MS = 1_767_605_400_000
 ROWS_PER_STEP = 20
 UNUSED_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # httpx would load all CA certificates for each request.
-# These calls need damage, a backlog, a bucket, workers, a leader change or the new format. For them, only
+# These calls need damage, a backlog, a bucket, workers, a certain leader or the new format. For them, only
 # `tests/sharding/runtime/test_declared_calls.py` compares the bytes.
 NOT_PROVOKED = {
     *("FETCH_ENTRY", "FETCH_BATCHES", "LIST_PACKS", "FETCH_PACK", "SEAL_SPLIT", "READ_CHUNK", "CANCEL_READ"),
     *("SEARCH_UPLOADED_RUNS", "DROP_CACHED_OBJECTS", "FETCH_METRICS", "RESEND_FLUSH", "ELECT_PREFERRED"),
     *("ABORT_TRANSACTION", "DEMAND_TICKS", "FIND_OLDEST_SQL", "READ_VIEW_STATUS", "READ_DELAYS"),
-    *("CHANGE_MIRRORED_OFFSETS", "LIST_MIRRORED_GROUPS"),
+    *("LOAD_MIRRORS", "CHANGE_MIRRORED_OFFSETS", "LIST_MIRRORED_GROUPS"),
     *("DROP_CACHED_SCHEMAS", "READ_TICK_COPY", "SCAN_PARTITION", "FETCH_RESTRICTIONS"),
     *("FETCH_ROSTER", "FORWARD_HTTP", "MARK_BODY_PARTS", "TAKE_BODY_PART", "PURGE_DELETED_TOPICS"),
 }
