@@ -21,7 +21,7 @@ from uuid import UUID
 import anyio
 import anyio.to_thread
 
-from store.errors import DamagedRunError
+from store.errors import DamagedIndexError, DamagedRunError
 from store.index.tick_emission import Ledger, ViewKind
 from store.records.batches import BatchHeader, read_header
 from store.records.empty_batches import has_empty_batch
@@ -239,6 +239,7 @@ class ViewPartition:
         if offset == end:
             return FetchResult((), 0, end, end, log_start)
         (loaders, remote), after = self._locate(offset), self._cursors.get(offset)
+        sealed_tick = self._get_sealed_tick()
         try:
             if loaders or remote is None:
                 fetch = partial(self._reader.fetch, loaders, (offset, end), bytes_max, after, hidden)
@@ -252,6 +253,13 @@ class ViewPartition:
                 batches, cursor = await self._views.remote_splits.fetch(
                     self.viewed.topic, remote, self._reader, operation
                 )
+        except DamagedIndexError as error:
+            if self._get_sealed_tick() == sealed_tick:
+                raise
+            # An erasure removes records from the log as soon as they are sealed, even below a read of the live index.
+            raise OffsetNotAvailableError(
+                f"Topic {self.viewed.topic.name!r} was sealed during the read. Retry."
+            ) from error
         except DamagedRunError as error:
             if self._views.copies.request_check_all(self.viewed.topic.topic_id):
                 raise OffsetNotAvailableError(
@@ -389,6 +397,10 @@ class ViewPartition:
     @property
     def _ledger(self) -> Ledger | None:
         return self.viewed.ledger
+
+    def _get_sealed_tick(self) -> int | None:
+        """Return the number of the tick after which the live index begins, or None while that is being rebuilt."""
+        return None if self._ledger is None else self._ledger.before.number
 
     def _to_result(self, found: tuple[int, int] | None) -> OffsetAndTimestamp | None:
         return None if found is None else OffsetAndTimestamp(found[0], found[1], self.leader_epoch)

@@ -4,16 +4,19 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import anyio.to_thread
 import pytest
 
 from raft.interfaces import GroupId, NodeId
 from sharding.api.erasures import ErasureDescription
 from sharding.api.topics import NewTopic, Topic
-from sharding.errors import NotLeaderError, NotReplicatedHereError
+from sharding.errors import NotLeaderError, NotReplicatedHereError, OffsetNotAvailableError
+from sharding.streams.views.reader import ViewReader
 from sharding.topics.batch_builder import NewRecord
 from store.index.tick_emission import ViewKind
 from store.model.events import Record
 from store.model.queries import EventsQuery
+from store.records.batches import decode_records
 from tests.sharding.buffers.test_service import depose, insert
 from tests.sharding.erasure.test_erasures import KEY, read_keys
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
@@ -229,5 +232,37 @@ async def test_a_replica_without_the_run_does_not_count_views_from_erased_packs(
             services.indexes.get(topic.topic_id.bytes)
         services._follow()
         assert held.ledger.totals.fresh == (10,)
+    finally:
+        await nodes.close()
+
+
+async def test_a_slow_fetch_of_a_view_is_retried_if_an_erasure_overtakes_it(tmp_path: Path, monkeypatch) -> None:
+    nodes, run_sync = ErasingNodes(tmp_path, 1), anyio.to_thread.run_sync
+    try:
+        await nodes.start(1)
+        topic = await nodes.create(partitions=1, lateness_ms="20", idle_ms="100", tick_ms="20")
+        events = await nodes.insert(1, topic, [wall_ms() - 100 + at for at in range(10)])
+        view = nodes[1].partition("t.__time")
+        key = b"k%d" % events[3][0]
+
+        def has_left_the_log() -> bool:
+            # The fetch has pinned the run, which therefore stays.
+            return all(path.endswith(".parquet") for path in files_with(tmp_path, key))
+
+        async def erase_first(*arguments, **options):
+            if getattr(getattr(arguments[0], "func", None), "__func__", None) is ViewReader.fetch:
+                monkeypatch.setattr(anyio.to_thread, "run_sync", run_sync)
+                await nodes.seal(topic)
+                await nodes.node(1).erasures.erase("t", key)
+                await nodes.until(has_left_the_log, what="the record has left the log")
+            return await run_sync(*arguments, **options)
+
+        await nodes.settle(topic)
+        monkeypatch.setattr(anyio.to_thread, "run_sync", erase_first)
+        with pytest.raises(OffsetNotAvailableError):
+            await view.read(0, 1 << 20)
+        batches = (await view.read(0, 1 << 20)).records
+        keys = [record.key for batch in batches for record in decode_records(batch)]
+        assert (len(keys), key in keys) == (9, False)
     finally:
         await nodes.close()
