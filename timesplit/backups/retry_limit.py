@@ -33,7 +33,8 @@ class TopicRetryLimit:
         is_throttled = isinstance(cause, ProblemError) and cause.status == HTTPStatus.TOO_MANY_REQUESTS
         is_indexing = isinstance(cause, ProblemError) and cause.problem.get("is_indexing") is True
         # A RemoteStorageError comes from the backup's own bucket.
-        if waited_s < REPEATED_RETRY_S or is_throttled or is_indexing or isinstance(error, RemoteStorageError):
+        gets_full_timeout = is_throttled or is_indexing or isinstance(error, RemoteStorageError)
+        if waited_s < REPEATED_RETRY_S or gets_full_timeout:
             return False
         self._has_outage = self._is_any_node_down()
         if self._has_outage:

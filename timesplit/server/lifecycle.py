@@ -110,7 +110,7 @@ async def _serve(settings: Settings, shared: SharedSockets, is_peer_given: bool)
         try:
             watch, is_read_only, peer_addresses = IsolationWatch(), False, PeerAddresses()
             while not must_stop.is_set():
-                guard_current_thread()  # Each mode locks the directory anew.
+                guard_current_thread()  # Each mode locks the directory again.
                 resources = _NodeResources(
                     settings,
                     on_failure,
