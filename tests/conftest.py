@@ -4,9 +4,11 @@ import fcntl
 import gc
 import inspect
 import signal
+from collections.abc import Iterator
 from contextlib import ExitStack
 from unittest.mock import patch
 
+import anyio.to_thread
 import pytest
 from hypothesis import HealthCheck, settings
 
@@ -37,6 +39,19 @@ POSITION = pytest.StashKey[int]()
 
 fork_server = ForkServer()
 fork_server.install()
+
+
+@pytest.fixture(autouse=True)
+def real_worker_threads_afterwards() -> Iterator[None]:
+    """Fail a test that leaves simulated threads behind, because they would deadlock a later test in real time.
+
+    `monkeypatch` does that in virtual time: it restores the simulated function after the test's loop has ended.
+    """
+    original = anyio.to_thread.run_sync
+    yield
+    left_behind = anyio.to_thread.run_sync
+    anyio.to_thread.run_sync = original
+    assert left_behind is original, "Replace `run_sync` with `patch` inside the test, not with `monkeypatch`."
 
 
 def pytest_collection() -> None:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import anyio.to_thread
 import pytest
@@ -236,7 +237,7 @@ async def test_a_replica_without_the_run_does_not_count_views_from_erased_packs(
         await nodes.close()
 
 
-async def test_a_slow_fetch_of_a_view_is_retried_if_an_erasure_overtakes_it(tmp_path: Path, monkeypatch) -> None:
+async def test_a_slow_fetch_of_a_view_is_retried_if_an_erasure_overtakes_it(tmp_path: Path) -> None:
     nodes, run_sync = ErasingNodes(tmp_path, 1), anyio.to_thread.run_sync
     try:
         await nodes.start(1)
@@ -251,15 +252,13 @@ async def test_a_slow_fetch_of_a_view_is_retried_if_an_erasure_overtakes_it(tmp_
 
         async def erase_first(*arguments, **options):
             if getattr(getattr(arguments[0], "func", None), "__func__", None) is ViewReader.fetch:
-                monkeypatch.setattr(anyio.to_thread, "run_sync", run_sync)
                 await nodes.seal(topic)
                 await nodes.node(1).erasures.erase("t", key)
                 await nodes.until(has_left_the_log, what="the record has left the log")
             return await run_sync(*arguments, **options)
 
         await nodes.settle(topic)
-        monkeypatch.setattr(anyio.to_thread, "run_sync", erase_first)
-        with pytest.raises(OffsetNotAvailableError):
+        with patch.object(anyio.to_thread, "run_sync", erase_first), pytest.raises(OffsetNotAvailableError):
             await view.read(0, 1 << 20)
         batches = (await view.read(0, 1 << 20)).records
         keys = [record.key for batch in batches for record in decode_records(batch)]
