@@ -127,7 +127,7 @@ def _describe_column(array: "pa.Array[Any]", style: RowStyle, python_floats_max:
     """Describe an array to the kernel, or return None if Python must format it."""
     layout = _find_layout(array.type)
     if layout is None:
-        return _describe_dictionary(array)
+        return _describe_dictionary(array) or _describe_empty_lists(array, style)
     kind, width, unit = layout
     validity, values, *text = array.buffers()
     if text:
@@ -154,6 +154,20 @@ def _describe_dictionary(array: "pa.Array[Any]") -> _Column | None:
     validity, values = array.buffers()
     _, offsets, text = dictionary.buffers()
     return words.kind, array.offset, validity, values, codes.width, words.unit, offsets, text
+
+
+def _describe_empty_lists(array: "pa.Array[Any]", style: RowStyle) -> _Column | None:
+    """Describe a column of nothing but empty lists, which `_headers` usually is, by repeating its first cell."""
+    import pyarrow as pa
+
+    if not isinstance(array, pa.ListArray) or array.null_count:
+        return None
+    list_offsets = array.offsets
+    if list_offsets[0] != list_offsets[-1]:
+        return None
+    (cell,) = format_cells(array.slice(0, 1), style)
+    cell_offsets = np.arange(len(array) + 1, dtype=np.int64) * len(cell)
+    return _Kind.CELLS, 0, None, None, 0, cell_offsets.itemsize, cell_offsets, cell * len(array)
 
 
 def _describe_cells(cells: list[bytes]) -> _Column:

@@ -62,6 +62,23 @@ def test_python_formats_only_the_columns_that_the_kernel_cannot(monkeypatch):
 
 
 @pytest.mark.usefixtures("_with_kernel")
+@pytest.mark.parametrize("style", RowStyle)
+def test_python_formats_one_cell_of_a_column_of_empty_lists(monkeypatch, style):
+    lists = pa.array([[1], [], [], [], None, [], [2]])
+    maps = pa.array([[("a", 1)], [], [], [], None, [], [("b", 2)]], pa.map_(pa.string(), pa.int64()))
+    batch = pa.record_batch({"list": lists, "map": maps})
+    for start in range(len(batch)):
+        for length in range(1, len(batch) - start + 1):
+            part = batch.slice(start, length)
+            assert format_rows(part, style) == format_rows_in_python(part, style)
+
+    formatted, format_cells = [], text_rows.format_cells
+    monkeypatch.setattr(text_rows, "format_cells", lambda *given: formatted.append(given[0]) or format_cells(*given))
+    format_rows(batch.slice(1, 3), style)
+    assert [len(column) for column in formatted] == [1, 1]
+
+
+@pytest.mark.usefixtures("_with_kernel")
 def test_the_event_loop_formats_neither_many_values_nor_long_text_nor_much_in_python():
     repeated = pa.DictionaryArray.from_arrays([0] * 20, ["x" * (QUICK_BYTES_MAX // 16)])
     for column in (pa.array(range(QUICK_VALUES_MAX + 1)), repeated, pa.array([[1]] * 2_000)):
