@@ -60,11 +60,13 @@ class GroupPass:
     """One pass over the groups. `ends` has the copied ends of the mirrors' partitions.
 
     `source_ids` has the ids of the topics in Kafka by name. `outages` explain why some groups could not be compared.
+    With `renews_copies`, the offsets that follow Kafka are committed even if they are unchanged.
     """
 
     ends: Offsets
     promoted: Collection[TopicPartition]
     source_ids: Mapping[str, str]
+    renews_copies: bool = False
     reports: dict[str, GroupReport] = field(default_factory=dict[str, GroupReport])
     denied_in_kafka: set[str] = field(default_factory=set[str])
     outages: list[Exception] = field(default_factory=list[Exception])
@@ -86,16 +88,21 @@ class GroupCopier:
         self._source = source
         self._target = target
         self._resolutions = resolutions
-        self.renews_copies = False
         # The commits in Kafka at each group's last comparison, and the groups that need no other until these change.
         self._compared: dict[str, Commits] = {}
         self._finished: set[str] = set()
 
     def copy(
-        self, ends: Offsets, promoted: Collection[TopicPartition], source_ids: Mapping[str, str], *, is_complete: bool
+        self,
+        ends: Offsets,
+        promoted: Collection[TopicPartition],
+        source_ids: Mapping[str, str],
+        *,
+        is_complete: bool,
+        renews_copies: bool = False,
     ) -> GroupPass:
         """Compare the groups that have changed in Kafka, or all if `is_complete`, and copy their offsets."""
-        current = GroupPass(ends, promoted, source_ids)
+        current = GroupPass(ends, promoted, source_ids, renews_copies)
         if not ends and not promoted:
             return current
         self._target.check_format()
@@ -228,7 +235,7 @@ class GroupCopier:
             is_deleted_here=is_deleted(state),
             resolution=self._resolutions.choose(group.name),
             # A cluster without origins does not show a group's members, and would reject the renewal for them.
-            renews_copies=self.renews_copies and self._target.has_origins,
+            renews_copies=current.renews_copies and self._target.has_origins,
         )
         offsets = {(row.topic, row.partition): row for row in state.offsets}
         seen = self._compared.get(group.name, {})

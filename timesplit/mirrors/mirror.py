@@ -119,8 +119,6 @@ class Mirror(ExitStack):
     def catch_up(self, *, is_promotion: bool = False) -> None:
         """Copy up to the current ends, or up to a transaction that stays open. A topic that is stuck gets a problem."""
         self._discovery.creates_topics = not is_promotion
-        # Nothing is copied after a promotion, so an offset must not expire here before its group has had time to move.
-        self._groups.renews_copies = is_promotion
         self._next_round_s = self._next_discovery_s = 0.0
         for topic in self.topics.values():
             topic.goal = topic.latest = topic.backlog = topic.caught_up_ms = None
@@ -140,12 +138,13 @@ class Mirror(ExitStack):
                 elif topic.delay and now_s - steps[topic.name][1] >= retry.RETRY_TIMEOUT_S:
                     topic.problem = f"{end_sentence(topic.delay)} Run the command again when that is resolved."
 
-    def copy_groups(self) -> dict[str, GroupReport]:
+    def copy_groups(self, *, renews_copies: bool = False) -> dict[str, GroupReport]:
         """Copy the group offsets of the healthy mirrors, and return a report for each group that still differs."""
         ends, promoted = self._list_positions(), self._list_promoted()
 
         def attempt() -> dict[str, GroupReport]:
-            finished = self._copy_groups(ends, promoted, self._list_source_ids(), is_complete=True)
+            source_ids = self._list_source_ids()
+            finished = self._copy_groups(ends, promoted, source_ids, is_complete=True, renews_copies=renews_copies)
             if finished.outages:
                 raise finished.outages[0]
             if ends:
@@ -155,11 +154,19 @@ class Mirror(ExitStack):
         return retry.call_with_retry("copying groups", attempt, _OUTAGES)
 
     def _copy_groups(
-        self, ends: Offsets, promoted: set[TopicPartition], source_ids: Mapping[str, str], *, is_complete: bool
+        self,
+        ends: Offsets,
+        promoted: set[TopicPartition],
+        source_ids: Mapping[str, str],
+        *,
+        is_complete: bool,
+        renews_copies: bool = False,
     ) -> GroupPass:
         try:
             with retry.limit_retries(lambda _, waited_s: waited_s >= BUSY_S):
-                return self._groups.copy(ends, promoted, source_ids, is_complete=is_complete)
+                return self._groups.copy(
+                    ends, promoted, source_ids, is_complete=is_complete, renews_copies=renews_copies
+                )
         except _OUTAGES as error:
             return GroupPass(ends, promoted, source_ids, outages=[error])
 

@@ -29,7 +29,8 @@ def promote_verified(mirror: Mirror, target: MirrorTarget) -> dict[str, GroupRep
         return {}
     time.sleep(QUIET_S)
     # The groups may take long, and the check of the ends must come last.
-    groups = mirror.copy_groups()
+    # Nothing is copied after a promotion, so an offset must not expire here before its group has had time to move.
+    groups = mirror.copy_groups(renews_copies=True)
     mirror.catch_up(is_promotion=True)
     for topic in (one for one in mirror.topics.values() if one.is_active):
         earlier = before.get(topic.name, {})
