@@ -25,7 +25,10 @@ RELEASE_S: Final = 0.1
 
 async def make_room(engine: SqlEngine, ticket: QueryTicket) -> None:
     """Close results until the worker has room for the next step of this ticket's statement."""
-    while (victim := _choose_result(engine, ticket, kept_count=0)) and engine.is_crowded():
+    while True:
+        victim = _choose_result(engine, ticket, kept_count=0)
+        if victim is None or not engine.is_crowded():
+            return
         await _close(victim)
 
 
@@ -38,10 +41,12 @@ async def make_room_for_retry(engine: SqlEngine, ticket: QueryTicket) -> bool:
         return False
     await asyncio.sleep(RELEASE_S)
     has_closed = False
-    while (victim := _choose_result(engine, ticket, kept_count=1)) and engine.lacks_room_for_rows():
+    while True:
+        victim = _choose_result(engine, ticket, kept_count=1)
+        if victim is None or not engine.lacks_room_for_rows():
+            return has_closed
         await _close(victim)
         has_closed = True
-    return has_closed
 
 
 def _choose_result(engine: SqlEngine, own: QueryTicket, *, kept_count: int) -> QueryTicket | None:

@@ -201,7 +201,11 @@ class MemoryBudget:
         topics = self._meter.list_topics(unindexed)
         relief = memory_rules.plan_relief(topics, expected_bytes, self.bytes_max, self.state)
         waiting = [*held, *(backlog.topic_id for backlog in oversized if backlog.is_sampled(self.bytes_max))]
-        self.relief = relief._replace(paused=[*dict.fromkeys([*relief.paused, *waiting])]) if waiting else relief
+        if waiting:
+            # A topic can be in both lists, and is paused once.
+            paused = dict.fromkeys([*relief.paused, *waiting])
+            relief = relief._replace(paused=list(paused))
+        self.relief = relief
         self._pause()
         self._time.sealer.set_urgency(is_urgent=self.relief.is_sealing_urgent or bool(self._sealed_first))
         self._throttle(memory_rules.compute_byte_delay_ms(expected_bytes, self.bytes_max))

@@ -49,13 +49,17 @@ class IndexBuild:
     def count_unread(self) -> int:
         """Count the offsets of the backlog that the index could read now, and has not."""
         self._find_ends()
-        return sum(max(0, self.get_readable_end(one) - one.indexed_offset) for one in self._list_partitions())
+        unread_count = 0
+        for partition in self._list_partitions():
+            unread_count += max(0, self.get_readable_end(partition) - partition.indexed_offset)
+        return unread_count
 
     def is_complete(self) -> bool:
         self._find_ends()
         if not self._is_replayed or self._awaits_tick:
             return False
-        return all(one.indexed_offset >= self._end_offsets[one.partition] for one in self._list_partitions())
+        partitions = self._list_partitions()
+        return all(live.indexed_offset >= self._end_offsets[live.partition] for live in partitions)
 
     def get_readable_end(self, partition: LivePartition) -> int:
         """Return the end of a partition's backlog, or the start of an open transaction before it."""
@@ -65,7 +69,7 @@ class IndexBuild:
         return min(end_offset, partition.log.stable_offset)
 
     def _list_partitions(self) -> list[LivePartition]:
-        return [one for one in self._live.partitions if one.partition in self._end_offsets and one.log.exists]
+        return [live for live in self._live.partitions if live.partition in self._end_offsets and live.log.exists]
 
     def _find_ends(self) -> None:
         if not self._is_replayed:
