@@ -9,6 +9,7 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
@@ -109,6 +110,14 @@ def make_erased_topic(node: NodeProcess, ours: ReferenceClient, name: str, batch
     wait_until(lambda: node.get_json(path)["erasures"][-1]["is_over"], deadline_s=DEADLINE_S, what="the erasure")
     keys = [key for keys in batches for key in keys]
     return Topic(name, [offset for offset, key in enumerate(keys) if key != "gone"], len(keys))
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    """A node that ends with `topics`. A test process that returns to this module creates the topics again."""
+    served = NodeProcess(tmp_path_factory.mktemp("removed") / "data").start()
+    yield served
+    served.stop()
 
 
 @pytest.fixture(scope="module")
