@@ -1,8 +1,9 @@
 """Job that merges adjacent historic splits into one, with a main run and, if any event was late, a late run.
 
-A split's fresh events all follow those of the previous split, so main runs are concatenated. Late runs are merged by an
-external sort (`store.runs.external_sort`). Attribute columns are copied, unless the job has a new schema. Ticks,
-counts, ranks and offsets are preserved, so query results and views do not change.
+A split's fresh events all follow those of the previous split, so main runs are concatenated. Their row groups are
+copied if they are full enough and neither rows nor columns change (`store.runs.concatenation`), and are otherwise
+encoded again. Late runs are merged by an external sort (`store.runs.external_sort`). Attribute columns are kept, unless
+the job has a new schema. Ticks, counts, ranks and offsets are preserved, so query results and views do not change.
 
 The files are written to a scratch directory, verified against the digests in the old manifests, and only then moved
 into place. An outside reader of `*.parquet` therefore sees old and new files together only briefly.
@@ -36,6 +37,7 @@ from ..index.tick_emission import Ledger
 from ..limits.job_buffers import scale_buffer
 from ..model.schema import Schema
 from ..records.erasures import Erasure
+from ..runs.concatenation import Concatenation, plan_concatenation
 from ..runs.erased_removal import ErasureFilter
 from ..runs.external_sort import SortedChunk, merge_chunks
 from ..runs.format import LEDGER_KEY, LEDGER_PAGES_KEY, run_schema
@@ -43,7 +45,7 @@ from ..runs.gaps import GAPS_KEY, ErasedGaps
 from ..runs.ledger_pages import to_ledger, write_pages
 from ..runs.manifest import PartitionPart, RunDescription, RunKind, SplitManifest
 from ..runs.reader import RunFile, open_split
-from ..runs.writer import DIGEST_MASK, RunWriter, compute_sha256, make_folder, sync_folder
+from ..runs.writer import DIGEST_MASK, RunWriter, compute_sha256, make_file_schema, make_folder, sync_folder
 from .base import WorkerJob
 from .seal_job import BUFFERED_BYTES_MAX, coalesce_intervals
 
@@ -159,11 +161,15 @@ def _merge_splits(job: RunMergeJob, scratch: Path) -> SplitManifest:
     metadata = _merge_ledgers(mains, pages)
     if len(gaps := ErasedGaps.concat([erasure_filter.gaps, *(main.gaps() for main in mains)])):
         metadata[GAPS_KEY] = gaps.pack()
-    runs = [rewriter.write(scratch / job.main_name, RunKind.MAIN, mains, metadata, pages)]
+    concatenation = _plan_copy(job, schema, mains, metadata)
+    if concatenation is None:
+        runs = [rewriter.write(scratch / job.main_name, RunKind.MAIN, mains, metadata, pages)]
+        RunFile(scratch / job.main_name, runs[0]).check()
+    else:
+        runs = [_inherit_writers(concatenation.write(scratch / job.main_name, pages), mains)]
     if lates and (late := rewriter.write(scratch / job.late_name, RunKind.LATE, lates, {})).row_count:
+        RunFile(scratch / job.late_name, late).check()
         runs.append(late)
-    for one in runs:
-        RunFile(scratch / one.name, one).check()
     _check_ledger(RunFile(scratch / job.main_name, runs[0]), inputs)
     return msgspec.structs.replace(
         last,
@@ -182,6 +188,28 @@ def _merge_splits(job: RunMergeJob, scratch: Path) -> SplitManifest:
         reads_lines=schema is not None and schema.reads_lines,
         field_ids=job.field_ids,
     )
+
+
+def _plan_copy(
+    job: RunMergeJob, schema: Schema | None, mains: Sequence[RunFile], metadata: dict[str, bytes]
+) -> Concatenation | None:
+    """Prepare to copy the row groups of the main runs, or return None if they must be encoded again."""
+    changes_rows = bool(job.erased) or job.schema_text is not None
+    indexes = set(() if schema is None else schema.indexes)
+    changes_indexes = any(set(manifest.indexes) != indexes for manifest in job.inputs)
+    # A rewrite counts the faults again, which may differ once a registry schema has arrived.
+    lacks_schemas = any(manifest.missing_schemas for manifest in job.inputs)
+    if changes_rows or changes_indexes or lacks_schemas:
+        return None
+    file_schema = make_file_schema(RunKind.MAIN, schema, job.field_ids, "us" if job.use_microseconds else "ms")
+    return plan_concatenation(mains, schema, file_schema, metadata)
+
+
+def _inherit_writers(description: RunDescription, inputs: Sequence[RunFile]) -> RunDescription:
+    """List the writer schemas of the runs whose attribute columns a new run has kept."""
+    lists = [run.description.writers for run in inputs]
+    writers = limit_writers(Writer(*writer) for listed in lists for writer in listed or ())
+    return msgspec.structs.replace(description, writers=None if None in lists else writers)
 
 
 def _merge_ledgers(mains: Sequence[RunFile], pages: Path | None) -> dict[str, bytes]:
@@ -249,11 +277,7 @@ class _RunRewriter:
             digest = sum(run.description.digest for run in runs) - (self.erasure_filter.digest - removed)
             description = writer.finish(digest & DIGEST_MASK, metadata, attachment)
             self.missing_schemas.update(writer.missing_schemas)
-            if not self.has_attributes:
-                return description
-            lists = [run.description.writers for run in runs]
-            writers = limit_writers(Writer(*one) for each in lists for one in each or ())
-            return msgspec.structs.replace(description, writers=None if None in lists else writers)
+            return _inherit_writers(description, runs) if self.has_attributes else description
 
 
 def _read_rows(runs: Sequence[RunFile], schema: pa.Schema, erasure_filter: ErasureFilter) -> Iterator[pa.RecordBatch]:

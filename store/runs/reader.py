@@ -51,6 +51,7 @@ from .format import (
     RECORD_COLUMNS,
     ROW_NUMBER,
     TRAILER_BYTES,
+    RunFooter,
     compute_digest,
     decode_metadata,
     extract_keys,
@@ -72,6 +73,7 @@ from .writer import DIGEST_MASK, compute_sha256
 
 if TYPE_CHECKING:
     import pyarrow as pa
+    import pyarrow.parquet as pq
 
     from .predicate_pushdown import Conditions
 
@@ -140,6 +142,15 @@ class RunFile:
     def group_count(self) -> int:
         return len(self._metadata.footer.groups)
 
+    @property
+    def footer(self) -> RunFooter:
+        """Timesplit's footer, which matches the manifest. Raises DamagedRunError."""
+        return self._metadata.footer
+
+    @property
+    def parquet_metadata(self) -> pq.FileMetaData:
+        return self._metadata.file.metadata
+
     def prefetch(self) -> None:
         """Start to fetch the footer of a remote run, unless it has been read. This does not block."""
         if self._to_prefetch is not None and not self._columns.has_metadata:
@@ -175,8 +186,8 @@ class RunFile:
                     yield group
                     break
 
-    def check(self) -> None:
-        """Verify the file's size, SHA-256, row order and content digest. Raises DamagedRunError."""
+    def check_bytes(self) -> None:
+        """Verify the file's size and SHA-256, and the location of its series copy. Raises DamagedRunError."""
         try:
             size, sha256 = self._path.stat().st_size, compute_sha256(self._path)
         except OSError as error:
@@ -191,6 +202,10 @@ class RunFile:
             )
         if self.series is not None:
             self.series.check()
+
+    def check(self) -> None:
+        """Verify the file's size, SHA-256, row order and content digest. Raises DamagedRunError."""
+        self.check_bytes()
         digest = count = 0
         for group in range(self.group_count):
             last: tuple[int, int, int] | None = None
@@ -490,10 +505,10 @@ class RunFile:
         back[order] = np.arange(len(rows))
         return table.take(from_numpy(back))
 
-    def raw_groups(self) -> Iterator[pa.Table]:
-        """Yield each row group as a table with all stored columns, for rewrites, exports and checks."""
+    def raw_groups(self, names: Sequence[str] | None = None) -> Iterator[pa.Table]:
+        """Yield each row group as a table with these or all stored columns, for rewrites, exports and checks."""
         for group in range(self.group_count):
-            yield self._columns.read(group, list(self._columns.file.schema_arrow.names))
+            yield self._columns.read(group, self._columns.file.schema_arrow.names if names is None else names)
 
     def close(self) -> None:
         """Close the file and drop its cache entries. Only the owner may call this, when no query uses the run."""

@@ -36,7 +36,7 @@ from ..model.block_merge import get_key, is_sorted, slice_block
 from ..model.blocks import Block, BoolArray, Int64Array
 from ..model.dictionaries import encode_spans, make_table
 from ..model.field_ids import GUARD
-from ..model.schema import Schema
+from ..model.schema import AttributeType, Schema
 from ..model.time_agreement import NO_TIMES, profile_times
 from .format import (
     BATCH_COLUMNS,
@@ -139,12 +139,8 @@ class RunWriter:
         names = {""} if suspects is None else {split_key(key)[1] for key in suspects}
         self._suspects = [name for name in self._types if name in names or "" in names]
         self._mistyped: dict[str, MistypedCount] | None = {}
-        self._arrow_schema = attach_ids(
-            run_schema(schema, is_late=kind is RunKind.LATE), map_ids(self._types, field_ids)
-        )
-        if field_ids and schema is not None:
-            self._arrow_schema = attach_definitions(self._arrow_schema, schema)
-        self._is_guarded = GUARD in field_ids
+        self._field_ids = field_ids
+        self._arrow_schema = _make_identified_schema(kind, schema, field_ids)
         self._pending: list[pa.RecordBatch] = []
         self._pending_count = 0
         self._pending_bytes = 0
@@ -154,7 +150,7 @@ class RunWriter:
         self._times = {name: NO_TIMES for name, one in self._types.items() if one.time_unit}
         self._indexes = () if schema is None else schema.indexes
         self._series = SeriesWriter(schema.series, path.parent) if schema and schema.series else None
-        self._stored_schema = self._make_stored_schema("us" if use_microseconds else "ms")
+        self._stored_schema = make_file_schema(kind, schema, field_ids, "us" if use_microseconds else "ms")
         self._sink, self._writer = self._open()
 
     @property
@@ -258,7 +254,7 @@ class RunWriter:
         self._write_row_group(rows.select(self._arrow_schema.names))
         events = Block(keys.timestamps, keys.partitions, keys.offsets, columns)
         if self._series is not None:
-            self._append_series(self._series, rows, events)
+            append_series(self._series, self._types, rows, events)
         for name, known in self._times.items():
             self._times[name] = profile_times([events], name, self._types[name].cells_per_ms, known)
         leaves = [
@@ -271,14 +267,6 @@ class RunWriter:
         self._groups.append(
             FooterGroup(count, get_key(keys, 0), get_key(keys, count - 1), summary.pack(), pack_leaves(leaves))
         )
-
-    def _append_series(self, series: SeriesWriter, rows: "pa.Table", events: Block) -> None:
-        short = [name for name in self._types if rows.column(name).nbytes <= (TEXT_BYTES_MAX + 4) * len(events)]
-        columns = {
-            name: events.columns.get(name) or encode_spans(make_table(), [column_to_spans(rows.column(name))])
-            for name in dict.fromkeys([*short, *series.indexes])
-        }
-        series.append(Block(events.timestamps, events.partitions, events.offsets, columns))
 
     def _count_mistyped(self, is_mistyped: Mapping[str, BoolArray], keys: Block) -> None:
         if self._mistyped is not None:
@@ -299,12 +287,8 @@ class RunWriter:
             if decoder.missing_schemas:
                 self._mistyped = None
 
-    def _make_stored_schema(self, unit: Literal["ms", "us"]) -> "pa.Schema":
-        schema = with_time_unit(self._arrow_schema, unit)
-        return add_guard(schema) if self._is_guarded else schema
-
-    def _open(self) -> "tuple[_HashingFile, pq.ParquetWriter]":
-        sink = _HashingFile(self._temporary)
+    def _open(self) -> "tuple[HashingFile, pq.ParquetWriter]":
+        sink = HashingFile(self._temporary)
         return sink, parquet_writer(cast("IO[bytes]", sink), self._stored_schema, self._indexes)
 
     def _write_row_group(self, rows: "pa.Table") -> None:
@@ -326,7 +310,7 @@ class RunWriter:
         with pq.ParquetFile(self._temporary) as written:
             # The open file stays readable after it is unlinked.
             self._temporary.unlink()
-            self._stored_schema = self._make_stored_schema("ms")
+            self._stored_schema = make_file_schema(self._kind, self._schema, self._field_ids, "ms")
             self._sink, self._writer = self._open()
             for group in range(written.num_row_groups):
                 rows = in_milliseconds(written.read_row_group(group, use_threads=False))
@@ -344,6 +328,39 @@ class RunWriter:
             self._writer.close()
             self._sink.close()
             self._temporary.unlink(missing_ok=True)
+
+
+def make_file_schema(
+    kind: RunKind, schema: Schema | None, field_ids: Sequence[int], unit: Literal["ms", "us"]
+) -> "pa.Schema":
+    """Return the Arrow schema with which a run is stored."""
+    fields = with_time_unit(_make_identified_schema(kind, schema, field_ids), unit)
+    return add_guard(fields) if GUARD in field_ids else fields
+
+
+def _make_identified_schema(kind: RunKind, schema: Schema | None, field_ids: Sequence[int]) -> "pa.Schema":
+    ids = map_ids(() if schema is None else schema.attributes, field_ids)
+    fields = attach_ids(run_schema(schema, is_late=kind is RunKind.LATE), ids)
+    if field_ids and schema is not None:
+        return attach_definitions(fields, schema)
+    return fields
+
+
+def append_series(series: SeriesWriter, types: Mapping[str, AttributeType], rows: "pa.Table", events: Block) -> None:
+    """Add a row group to a series copy. Text that `events` lacks is taken from `rows`."""
+    short = [name for name in types if rows.column(name).nbytes <= (TEXT_BYTES_MAX + 4) * len(events)]
+    columns = {
+        name: events.columns.get(name) or encode_spans(make_table(), [column_to_spans(rows.column(name))])
+        for name in dict.fromkeys([*short, *series.indexes])
+    }
+    series.append(Block(events.timestamps, events.partitions, events.offsets, columns))
+
+
+def measure_fill(row_count: int, size_bytes: int) -> float:
+    """Return the share, from 0 to 1, that a row group has reached of the nearer of its two limits."""
+    row_share = row_count / ROW_GROUP_EVENTS
+    byte_share = size_bytes / scale_buffer(ROW_GROUP_BYTES_MAX)
+    return min(1.0, max(row_share, byte_share))
 
 
 def to_intervals(offsets: Int64Array) -> Int64Array:
@@ -442,7 +459,7 @@ def sync_folder(folder: Path) -> None:
         os.close(descriptor)
 
 
-class _HashingFile:
+class HashingFile:
     """A write-only file for pyarrow that computes the SHA-256 of the data written to it."""
 
     def __init__(self, path: Path) -> None:

@@ -328,7 +328,7 @@ def runs_not_durable() -> BugPatch:
         self.is_finished = True
         return self._size, self._hash.hexdigest()
 
-    return patch.object(run_writer._HashingFile, "finish", finish)
+    return patch.object(run_writer.HashingFile, "finish", finish)
 
 
 def packs_not_durable() -> BugPatch:

@@ -67,7 +67,7 @@ from .transfer import RunReplicator
 
 CHECK_S: Final = 60.0
 RUN_BYTES_MAX: Final = 1 << 30
-# A merge costs as much as a seal, so larger splits are merged only while their topic has more than this many splits.
+# A merge writes, replicates and uploads its events again, so larger splits are merged only in a topic with many splits.
 SMALL_SPLIT_BYTES_MAX: Final = 4 << 20
 FEW_SPLITS_MAX: Final = 100
 # A split with its own holders is at most this share of a disk. Its merge needs twice that, with the fetched inputs.
