@@ -14,6 +14,7 @@ from benchmarks.runner.results import run_missing
 # Each value is a module with its arguments.
 COMMANDS: Mapping[str, str] = {
     "capacity": "benchmarks capacity",
+    "latency": "benchmarks latency",
     "hold": "benchmarks capacity --servers timesplit --parts hold --rate 6100",
     "mirror": "benchmarks mirror",
     "mirror-tuned": "benchmarks mirror --parts backlog --property target.producer.batch.size=500000",

@@ -124,8 +124,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has a p99 produce latency of {{ $value | humanizeDuration }}"
-          description: Compare it with the node's commit latency, CPU usage and event loop delays.
+          description: Compare it with the node's commit latency and event loop delay.
           manual: docs/operations/troubleshooting.md#queries-or-writes-are-slow
+      - alert: TimesplitLittleHeadroom
+        expr: rate(timesplit_loop_delay_seconds_sum[5m]) / rate(timesplit_loop_delay_seconds_count[5m]) > 0.01
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is near its peak: work waits {{ $value | humanizeDuration }} for its event loop"
+          description: Add workers or nodes, or raise the producers' linger.ms. Check that the node gets a whole core.
+          manual: docs/operations/capacity.md#headroom
       - alert: TimesplitIndexBehind
         expr: timesplit_live_lag_records > 10000
         for: 15m

@@ -64,7 +64,6 @@ from .parts.service import PartService
 from .remote.pack_reader import RemotePackReader
 from .remote.service import RemoteService
 from .remote.storage import RemoteSettings, RemoteStorage
-from .runtime.loop_load import LoopLoad
 from .services.cluster_info import ClusterService
 from .services.coordinators import CoordinatorService
 from .services.lateness import LatenessService
@@ -77,7 +76,6 @@ from .services.registration import NodeRegistration
 from .services.storage import StorageService
 from .services.stream_access import StreamService
 from .services.topic_admin import TopicAdmin
-from .shards.commit_pacer import CommitPacer
 from .shards.shard import ShardResources
 from .streams.query_snapshots import find_ledger_mark
 from .streams.time_services import TimeServices, TimeSettings
@@ -99,7 +97,6 @@ class NodeParts(MaintenanceSettings):
     uplink: Uplink
     remote: RemoteSettings
     is_embedded: bool
-    busy_us: Callable[[], int]
 
 
 class Node:
@@ -160,8 +157,7 @@ class Node:
         pack_cache = PackCache()
         remote_reader = RemotePackReader(storage, pack_cache)
         resources = ShardResources(core.disk.allowance, pack_cache, remote_reader)
-        pacer = CommitPacer(LoopLoad(parts.busy_us))
-        self._follower = follower = CatalogFollower(core, host, resources, self.groups, pacer)
+        self._follower = follower = CatalogFollower(core, host, resources, self.groups)
         self.producer_ids = ProducerIdAllocator(core.changes)
         self.shard_access = ShardAccess(core, follower, self.producer_ids)
         admission = QueryAdmission(
@@ -202,7 +198,7 @@ class Node:
         self.transaction_counts = self._transactions.counts
 
         self.partitions = PartitionService(
-            cluster, self.topics, time=time, txn_opener=self._transactions.verifier, now_ms=now_ms, pacer=pacer
+            cluster, self.topics, time=time, txn_opener=self._transactions.verifier, now_ms=now_ms
         )
         follower.on_shards_changed.subscribe(self.partitions.clear_cache)
         self.rack_reads = RackReadService(cluster, self.partitions, follower.event_history)

@@ -9,6 +9,8 @@ Real clients saturate a small machine, so a C program replays their requests for
 - `dashboards`: the same for `java` on streams with ten SQL queries a second, of which 90% must run. Kafka has plain
   topics and no queries.
 - `fixed`: server CPU per record and latency at `--rates`, which suits three nodes on a small machine.
+- `waiting`: the rate of a producer, and of an HTTP client, that waits for each response beside `java` at `--rates`.
+- `inserts`: server CPU per HTTP request of one row.
 - `hold`: one run of `dashboards` at `--rate` for `--minutes`, during which splits must be sealed and logs packed.
 
 A single node is pinned to the first core, and the clients and a JVM's compiler threads to the last. CPU includes child
@@ -39,7 +41,9 @@ from .parts import PEAK, STREAM_PARTS, Parts
 DEFAULT_PARTS = ["lockstep", "single", "java", "librdkafka", "dashboards"]
 
 OPTIONS = [
-    option("--parts", nargs="+", choices=[*DEFAULT_PARTS, "fixed", "hold"], default=DEFAULT_PARTS),
+    option(
+        "--parts", nargs="+", choices=[*DEFAULT_PARTS, "fixed", "waiting", "inserts", "hold"], default=DEFAULT_PARTS
+    ),
     option("--servers", nargs="+", choices=("kafka", "timesplit", "base"), default=["kafka", "timesplit"]),
     BASE_OPTION,
     option("--nodes", type=int, choices=(1, 3), default=1, help="the number of nodes and of replicas"),
@@ -50,8 +54,8 @@ OPTIONS = [
     option("--lockstep-seconds", type=float, default=1.5, help="virtual duration of lockstep"),
     option("--peak-from", type=int, default=8_000, help="the first rate of a server's first search"),
     option("--step-seconds", type=float, default=3, help="duration of single, and of each rate of a search"),
-    option("--rates", type=int, nargs="+", default=[1_000, 8_000], help="records per second of fixed"),
-    option("--seconds", type=float, default=5, help="duration of each rate of fixed"),
+    option("--rates", type=int, nargs="+", default=[1_000, 8_000], help="records per second of fixed and waiting"),
+    option("--seconds", type=float, default=5, help="duration of each of these rates"),
     option("--rate", type=int, default=8_000, help="records per second of hold"),
     option("--minutes", type=float, default=10, help="duration of hold"),
 ]

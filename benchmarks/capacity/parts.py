@@ -4,8 +4,10 @@ import argparse
 import itertools
 import math
 import time
-from contextlib import nullcontext, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from typing import Any
+
+import numpy as np
 
 from benchmarks.mix.dashboards import PANELS, QUERIES_PER_S, RANGE_MS, format_source, refresh_panels, run_sql
 from benchmarks.mix.peak import find_peak_rate
@@ -14,11 +16,14 @@ from benchmarks.mix.trial import P99_MAX_MS, Server
 from benchmarks.mix.workload import STREAM, Workload, create_topics
 from benchmarks.runner.meters import memory_mib
 
+from . import waiting_writers
 from .clients import Sample, run_clients
 
 CLIENTS, STREAM_PARTS = ("java", "librdkafka"), ("dashboards", "hold")
 PEAK = "peak records/s"
 LOCK_STEP_RATE, PRECISION, QUERY_SHARE_MIN, WINDOW_S = 8_000, 1.1, 0.9, 30
+LOOP_DELAY = "timesplit_loop_delay_seconds"
+INSERT_CONNECTION_COUNTS = 1, 16
 
 
 class Parts:
@@ -47,6 +52,8 @@ class Parts:
             "lockstep": self._measure_lock_step,
             "single": self._measure_single,
             "fixed": self._measure_fixed,
+            "waiting": self._measure_waiting,
+            "inserts": self._measure_inserts,
             "hold": self._measure_hold,
         }
         values = methods[part]() if part in methods else self._measure_peak(part, int(last_peak))
@@ -89,11 +96,53 @@ class Parts:
     def _measure_fixed(self) -> dict[str, float]:
         values = dict[str, float]()
         for rate, client in itertools.product(self._args.rates, CLIENTS):
+            delays_before = self._read_loop_delays()
             sample = self._run(client, rate, self._args.seconds)
+            if delays_before is not None:
+                total_s, count = np.subtract(self._read_loop_delays(), delays_before)
+                values[f"{client} at {rate:,}/s, mean loop delay ms"] = 1000 * total_s / count
             if sample.has_given_up:
                 print(f"  {client} gave up at {rate:,}/s, so its measurements count as infinite.", flush=True)
             for name, value in {"CPU us/record": sample.server_us, **_name_latencies(sample)}.items():
                 values[f"{client} at {rate:,}/s, {name}"] = math.inf if sample.has_given_up else value
+        return values
+
+    def _read_loop_delays(self) -> tuple[float, float] | None:
+        """Return the sum and the number of the first node's loop delays, if the server has that metric."""
+        for node in self._server.nodes:
+            with suppress(KeyError):
+                return node.metric(f"{LOOP_DELAY}_sum"), node.metric(f"{LOOP_DELAY}_count")
+        return None
+
+    def _measure_waiting(self) -> dict[str, float]:
+        waiting_writers.create_topic(self._server)
+        openers = {"producer": waiting_writers.open_producer}
+        if self._server.nodes:
+            openers["HTTP client"] = waiting_writers.open_inserter
+        values = dict[str, float]()
+        seconds = self._args.seconds
+        for rate, (name, open_writer) in itertools.product(self._args.rates, openers.items()):
+            with open_writer(self._server) as write, waiting_writers.keep_writing(write) as responses_s:
+                sample = self._run("java", rate, seconds, window_s=seconds, on_window=lambda _: None)
+            count = sum(0 <= response_s - sample.start_s < seconds for response_s in responses_s)
+            values[f"{name} beside {rate:,}/s, requests/s"] = count / seconds
+            values[f"{name} beside {rate:,}/s, p50 ms of the mix"] = sample.p50_ms
+        return values
+
+    def _measure_inserts(self) -> dict[str, float]:
+        if not self._server.nodes:
+            return {}
+        waiting_writers.create_topic(self._server)
+        values = dict[str, float]()
+        for connection_count in INSERT_CONNECTION_COUNTS:
+            with ExitStack() as stack:
+                opened = [waiting_writers.open_inserter(self._server) for _ in range(connection_count)]
+                writers = [stack.enter_context(writer) for writer in opened]
+                start_cpu_s = self._server.read_cpu_s()
+                responses = [stack.enter_context(waiting_writers.keep_writing(write)) for write in writers]
+                time.sleep(self._args.step_seconds)
+            cpu_s = self._server.read_cpu_s() - start_cpu_s
+            values[f"CPU us/request with {connection_count} in flight"] = 1e6 * cpu_s / sum(map(len, responses))
         return values
 
     def _measure_hold(self) -> dict[str, float]:

@@ -27,7 +27,6 @@ from ..authentication.errors import LoginRefusedError
 from ..authentication.sasl_exchange import MESSAGE_BYTES_MAX
 from ..descriptor_reserve import RESERVE, ListenerKind
 from ..wire.errors import MalformedError
-from ..wire.messages.produce import ProduceRequest
 from .authentication import ConnectionLogin
 from .context import PENDING, Buffer, RequestContext, ServerContext
 from .dispatch import PRODUCE, read_request
@@ -35,13 +34,13 @@ from .errors import HttpRequestError, MalformedFrameError, NotLoggedInError, Sil
 from .fetch.state import FetchState
 from .frames import FRAME_BYTES_MIN, ByteBudget, RequestFrameReader
 from .listener import Listener
+from .lone_produce import LonePath
 from .metrics import CloseReason
 from .pending_retries import PendingRetries
 from .produce_series import ProduceSeries
 from .quotas import RequestUsage
 from .redirect_limiter import RedirectLimiter
 from .tls_drain import TlsDrainTransport
-from .wait_detector import WaitDetector
 from .wrong_port import send_wrong_port_response
 
 log = logging.getLogger(__name__)
@@ -113,7 +112,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._mute_end_s = 0.0
         """The timer that ends quota throttling, or None if the connection is not throttled."""
         self._close_reason = CloseReason.BY_PEER
-        self._waits, self._now_us = WaitDetector(), server.context.loop_budget.now_us
+        self._lone_path: LonePath | None = None
         self._frames_started = 0
         self._last_read_ms = self._frame_started_ms = self._writing_since_ms = server.now_ms
         self._swept_bytes = 0
@@ -167,6 +166,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 "The connection from %s broke after writes with acks=0, so its last records may be lost: %s",
                 *(self.host, exc),
             )
+        self._lone_path = None
         tls, self._tls = self._tls, None
         if tls is not None and not self._blocked & CLOSING:
             self._transport = TlsDrainTransport(self, tls, is_paused=self._is_reading_paused)
@@ -196,6 +196,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._last_read_ms = self._server.now_ms
         if not self._reader.is_inside_frame:
             self._frame_started_ms = self._last_read_ms
+            if self._lone_path is not None and not self._blocked and self._try_start_lone(self._lone_path, nbytes):
+                return
         self._reader.on_received(nbytes)
         self._serve()
 
@@ -215,6 +217,18 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.write_responses()
 
     # Reading requests
+
+    def _try_start_lone(self, path: LonePath, size: int) -> bool:
+        """Start the request that has just been read on the short path, or return False."""
+        try:
+            context = path.try_start(self._server.read_buffer, size)
+        except Exception as error:  # noqa: BLE001 - an unexpected error closes this connection only
+            self.on_error(error)
+            return True
+        if context is None:
+            return False
+        self._add_in_flight(context)
+        return True
 
     def _serve(self) -> None:
         """Start the requests that have been received completely, until none is left or the connection is blocked."""
@@ -277,7 +291,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 # Before a login it is not known whose quota applies.
                 context.usage = RequestUsage(len(frame))
             if context.route.key == PRODUCE:
-                self._prepare_produce(context, frame, cast("ProduceRequest", request))
+                self._prepare_short_paths(context, frame)
             outcome = context.route.handle(request, context)
             if context.usage is not None:
                 context.usage.pause()
@@ -299,19 +313,24 @@ class KafkaConnection(asyncio.BufferedProtocol):
             if not self._in_flight:
                 self._enqueue_output(context.parts)
                 return
+        self._add_in_flight(context)
+
+    def _add_in_flight(self, context: RequestContext) -> None:
         self._in_flight.append(context)
         if len(self._in_flight) >= self._server_context.settings.inflight_requests_max:
             self._blocked |= BLOCKED_ON_IN_FLIGHT
 
-    def _prepare_produce(self, context: RequestContext, frame: memoryview, request: ProduceRequest) -> None:
-        """Keep commits frequent for a producer that waits for them, and let the requests behind this one join it."""
-        if self._in_flight:
-            self._waits.sent_us = self._now_us()
-        elif self._waits.begin_burst(request, self._now_us()):
-            self._server_context.node.partitions.shorten_rounds()
-        may_join = self._reader.has_unread and not context.held_bytes and context.usage is None
-        if may_join and type(self._transport) is not TlsDrainTransport:
+    def _prepare_short_paths(self, context: RequestContext, frame: memoryview) -> None:
+        """Let the Produce requests behind this one join it, or if there are none, expect further lone ones."""
+        if context.held_bytes or context.usage is not None or type(self._transport) is TlsDrainTransport:
+            return
+        if self._reader.has_unread:
             context.series = ProduceSeries(self._reader, frame, context.route, context.correlation_id)
+            return
+        path = self._lone_path
+        is_prepared = path is not None and path.route is context.route and path.client_id == context.client_id
+        if not is_prepared and LonePath.supports(context):
+            self._lone_path = LonePath(frame, context)
 
     def _start_coroutine(self, context: RequestContext, work: Coroutine[object, object, object]) -> None:
         self._blocked |= BLOCKED_ON_HANDLER
@@ -423,6 +442,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Allow only login requests from now on, because the SASL session has expired."""
         assert self.login is not None, "A session expired on a connection without SASL."
         self._read = self.login.read
+        self._lone_path = None
 
     @property
     def is_busy(self) -> bool:
@@ -467,8 +487,6 @@ class KafkaConnection(asyncio.BufferedProtocol):
         in_flight = self._in_flight
         while in_flight and in_flight[0].is_complete and not self._blocked & BLOCKED_ON_WRITE:
             self._enqueue_output(in_flight.popleft().parts)
-        if not in_flight:
-            self._waits.responded_us = self._now_us()
         if self._out:
             self._flush_output()
         if (

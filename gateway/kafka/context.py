@@ -20,7 +20,6 @@ from ..registry.service import RegistryService
 from ..wire.error_codes import ErrorCode
 from .error_map import to_catalog_code, to_coordinator_code, to_error_code, to_produce_code
 from .fair_scheduling import CooperativeIterator, LoopBudget, TimeSlice
-from .fetch.pacer import FetchPacer
 from .fetch.state import FetchCache, FetchState
 from .listener import Listener
 from .metrics import KafkaMetrics
@@ -58,7 +57,6 @@ class ServerContext:
     loop_budget: LoopBudget
     backlog: ResponseBacklog
     fetch_cache: FetchCache
-    fetch_pacer: FetchPacer
     large_requests: anyio.CapacityLimiter
     """Limits how many large requests are decoded and handled concurrently."""
     registry: RegistryService | None = None

@@ -22,7 +22,6 @@ from .connection import KafkaConnection
 from .context import ServerContext
 from .dispatch import SUPPORTED_VERSIONS
 from .fair_scheduling import LoopBudget
-from .fetch.pacer import FetchPacer
 from .fetch.state import FetchCache
 from .frames import ByteBudget
 from .listener import PLAIN_LISTENER, Listener
@@ -61,9 +60,7 @@ class KafkaServer:
         registry: RegistryService | None = None,
         wall_ms: Callable[[], int] = _wall_ms,
         monotonic_us: Callable[[], int] = _monotonic_us,
-        busy_us: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`busy_us` returns how long the event loop has been busy. Without it, consumers are never paced."""
         self.metrics = metrics or KafkaMetrics()
         self._monotonic_us = monotonic_us
         self.now_ms = self._monotonic_ms()
@@ -81,7 +78,6 @@ class KafkaServer:
             loop_budget=LoopBudget(settings.turn_us, monotonic_us),
             backlog=ResponseBacklog(settings.unread_budget_bytes),
             fetch_cache=FetchCache(settings.fetch_state_bytes),
-            fetch_pacer=FetchPacer(monotonic_us, busy_us),
             large_requests=anyio.CapacityLimiter(settings.large_requests_max),
             registry=registry,
         )

@@ -273,7 +273,7 @@ class ShortPaths(PartitionApi, Protocol):
     """
 
     def try_append(
-        self, content: memoryview, acks: int, now_ms: int, on_done: Callable[..., None], client_id: str
+        self, content: memoryview, acks: int, now_ms: int, on_done: Callable[..., None], client_id: str | None
     ) -> bool:
         """Validate a small batch and `append` it, or return False. `on_done` is then not called."""
         ...
@@ -313,10 +313,6 @@ class PartitionsApi(Protocol):
 
     def get(self, topic: Topic, index: int) -> PartitionApi:
         """Return the local replica of a partition. Raises UnknownPartitionError or NotLeaderError."""
-        ...
-
-    def shorten_rounds(self) -> None:
-        """Keep the rounds of commits short for a while, because a producer seems to wait for each response."""
         ...
 
     def get_resolved(self) -> ResolvedTopics:

@@ -19,7 +19,7 @@ from ..errors import ClosingError, NotLeaderError, ShardStoppedError
 from ..groups.service import GroupService
 from ..shards.commands.command import Command, CommandPosition
 from ..shards.commands.splits import Drop, Open
-from ..shards.commit_pacer import CommitPacer
+from ..shards.commit_rounds import CommitRounds
 from ..shards.shard import Shard, ShardResources
 from .access_commands import RemoveCredential
 from .balancing.commands import BALANCING_COMMANDS, StartMove
@@ -70,9 +70,7 @@ DELETED_NAMES_MAX = 1_000
 class CatalogFollower:
     """Owns the shards of a node and every task that changes them."""
 
-    def __init__(
-        self, core: ClusterCore, host: GroupHost, resources: ShardResources, groups: GroupService, pacer: CommitPacer
-    ) -> None:
+    def __init__(self, core: ClusterCore, host: GroupHost, resources: ShardResources, groups: GroupService) -> None:
         self._settings = settings = core.settings
         self._is_standalone = core.cluster.rpc.is_standalone
         self._groups = groups
@@ -96,7 +94,7 @@ class CatalogFollower:
         self.catalog, self.catalog_shard, self.shards = core.catalog, core.catalog_shard, core.cluster.shards
         self.cluster, self.router, self.changes = core.cluster, core.router, core.changes
         self.formats, self.event_history = core.formats, core.event_history
-        self._pacer = pacer
+        self._rounds = CommitRounds()
         self._notifier = core.cluster.notifier
         self._local_shards = LocalShards(
             host,
@@ -279,7 +277,7 @@ class CatalogFollower:
             shard_id,
             resources=self.resources,
             call_soon=call_soon,
-            pacer=self._pacer,
+            rounds=self._rounds,
             logger=self._logger,
             sections=new_sections(),
             table=DATA_COMMANDS,

@@ -9,6 +9,7 @@ With `ack="buffer"`, the batches go to the leaders' write buffers instead (see `
 from memory.
 """
 
+import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
@@ -197,7 +198,7 @@ class Inserts:
             partitions = {index: self._find_partition(topic, index) for index in built.partitions}
             if ack == "buffer":
                 await self._buffer(topic, built.batches, outcomes)
-            else:
+            elif not await self._try_append_lone(topic, built.batches, outcomes):
                 forward = partial(self._node.forwarding.append, topic)
                 await _Appends(outcomes, forward, self._limiter, self._now_ms).run(built.batches, partitions)
         parts = [BatchOutcome((row,), error) for row, error in built.rejected]
@@ -206,6 +207,32 @@ class Inserts:
                 outcome = self._node.leaders.explain_error(topic, batch.partition, outcome)
             parts.append(BatchOutcome(batch.rows, outcome))
         return InsertResult(sorted(parts, key=lambda part: part.rows[0]), lateness)
+
+    async def _try_append_lone(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes) -> bool:
+        """Append the only batch on its partition's short path and wait for the commit, or return False at once."""
+        if len(built) != 1:
+            return False
+        (batch,) = built
+        partition = self._node.partitions.get_resolved()[topic.topic_id.bytes].writable.get(batch.partition)
+        if partition is None:
+            return False
+        loop = asyncio.get_running_loop()
+        ended: asyncio.Future[AppendResult | Exception] = loop.create_future()
+
+        def end(result: AppendResult | Exception) -> None:
+            if not ended.done():
+                ended.set_result(result)
+
+        if not partition.try_append(batch.content, -1, self._now_ms(), end, None):
+            return False
+        timer = loop.call_later(APPEND_DEADLINE_S, end, outcomes[batch.rows[0]])
+        try:
+            result = await ended
+        finally:
+            timer.cancel()
+        is_stored = isinstance(result, AppendResult)
+        outcomes[batch.rows[0]] = Stored(batch.partition, result.base_offset) if is_stored else result
+        return True
 
     async def _buffer(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes) -> None:
         """Buffer the partitions' batches concurrently, so that a remote leader or a full buffer delays no other."""

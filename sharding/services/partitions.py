@@ -17,7 +17,6 @@ from ..errors import (
     UnknownTopicIdError,
 )
 from ..shards.admission import TopicPolicy
-from ..shards.commit_pacer import CommitPacer
 from ..shards.partition import Partition, TransactionOpener
 from ..shards.read_barriers import ConfirmedRejections
 from ..shards.shard import Shard
@@ -42,9 +41,7 @@ class PartitionService:
         time: TimeServices,
         txn_opener: TransactionOpener,
         now_ms: Callable[[], int],
-        pacer: CommitPacer,
     ) -> None:
-        self.shorten_rounds = pacer.shorten_rounds
         self._cluster = cluster
         self._topics = topics
         self._time = time

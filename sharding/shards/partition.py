@@ -207,8 +207,6 @@ class Partition:
     ) -> None:
         if not self._shard.is_leader:
             raise self._make_not_leader_error()
-        if client_id is None or membership is not None:  # Inserts and transactions wait for each commit.
-            self._shard.shorten_rounds()
         try:
             self._admit(batch, acks, now_ms, on_done, client_id, membership)
         except CHANGING_REJECTIONS as error:
@@ -219,7 +217,7 @@ class Partition:
                     self._delays.add_rejected(batch, self._chain.newest, now_ms, client_id)
                 raise
 
-    def try_append(self, content: memoryview, acks: int, now_ms: int, on_done: OnDone, client_id: str) -> bool:
+    def try_append(self, content: memoryview, acks: int, now_ms: int, on_done: OnDone, client_id: str | None) -> bool:
         """Implement `ShortPaths`. Each condition stands for a rule of `_admit` or of the Produce handler."""
         shard, chain, policy = self._shard, self._chain, self._policy
         if policy.is_retimed or policy.is_log_append_time or not shard.is_leader or shard.is_clock_due(now_ms):

@@ -19,7 +19,7 @@ Everything runs on the Raft group's event loop. Other modules use a shard as fol
   with `state.section(Kind)`.
 
 Commands are queued while the log writer is busy. Otherwise they become one entry at the end of the event loop
-iteration, or of a round of the `commit_pacer`. Their order in the log is the order of the `submit` and `append` calls.
+iteration, or of a round (`commit_rounds`). Their order in the log is the order of the `submit` and `append` calls.
 
 The *admission state* is the leader's view of the shard including uncommitted commands. It always equals the committed
 state plus `on_append` of every command in flight, in order, and is recomputed that way after a role change or a failed
@@ -74,7 +74,7 @@ from .commands.append import Append, execute_appends
 from .commands.clock import RecordArrivalTime
 from .commands.command import COMMAND_HEAD, Command, CommandPosition
 from .commands.table import COMMANDS, CommandTable, decode_body, encode
-from .commit_pacer import LARGE_BATCH_BYTES, CommitPacer
+from .commit_rounds import LARGE_BATCH_BYTES, CommitRounds
 from .decompression_budget import DecompressionBudget
 from .disk_allowance import DiskAllowance
 from .idempotent_producers import ProducerSequence
@@ -178,7 +178,7 @@ class Shard:
         sections: Sequence[Section] = (),
         settings: ShardSettings | None = None,
         table: CommandTable = COMMANDS,
-        pacer: CommitPacer | None = None,
+        rounds: CommitRounds | None = None,
     ) -> None:
         self.shard_id = shard_id
         self.state = ShardState(sections)
@@ -193,18 +193,16 @@ class Shard:
         self._logger = logger
         self._settings = settings or ShardSettings()
         self._table = table
-        self._pacer = pacer
+        self._rounds = rounds
         self._is_closing = False
 
         self._queued: list[_PendingCommand] = []
         self._queued_bytes = self._bulk_bytes = 0
         self._is_flush_due = False
-        # Whether the queue must not wait for a round of the pacer.
+        # Whether the queue must not wait for the end of a round.
         self._is_urgent = False
         # Whether the log accepted writes when a queued batch arrived in this loop iteration. Later ones join its entry.
         self._is_log_checked = False
-        # The batches of which the pacer has yet to learn, and how many of them found the shard idle.
-        self._arrival_count = self._lone_count = 0
         self._entries: deque[_ProposedEntry] = deque()
         self.commits = LatencyHistogram()
         self._unpersisted: deque[_ProposedEntry] = deque()
@@ -346,7 +344,7 @@ class Shard:
     def _checkpoint(self) -> None:
         # The group may have stopped since the checkpoint was scheduled.
         if not self._is_closing and not self.group.is_stopped:
-            self.save_checkpoint(is_paced=self._pacer is not None and self._pacer.is_busy)
+            self.save_checkpoint(is_paced=self._rounds is not None and self._rounds.is_busy)
 
     def save_checkpoint(self, *, is_paced: bool = False) -> None:
         """Save a checkpoint, so that a restart replays only later entries. Do not call this during `apply`."""
@@ -439,9 +437,8 @@ class Shard:
         )
         self.disk_allowance.remaining_bytes -= len(batch) * self.disk_allowance.record_cost
         head = append.encode_head()
-        if not (self._queued or self._entries):
-            self._lone_count += 1
-        self._arrival_count += 1
+        if self._rounds is not None:
+            self._rounds.batch_count += 1
         self._enqueue(_PendingCommand(append, acks, on_done, (head, batch), len(head) + len(batch)))
 
     @contextmanager
@@ -609,30 +606,23 @@ class Shard:
             self._call_soon(self._flush)
 
     def _flush(self) -> None:
-        if self._arrival_count and self._pacer is not None:
-            commands = (one.command for one in self._queued[-self._arrival_count :])
-            partitions = ((one.topic_id, one.partition) for one in commands if isinstance(one, Append))
-            self._pacer.count_arrivals(
-                self._end_round, partitions, self._arrival_count, self._arrival_count - self._lone_count
-            )
-        self._arrival_count = self._lone_count = 0
         self._is_flush_due = self._is_log_checked = False
         if self._queued and not self.group.is_writing and not self._try_hold():
             self._propose()
 
     def _try_hold(self) -> bool:
-        """Leave a queue of a few small batches to the end of the pacer's round, if there is one."""
-        if self._pacer is None or self._is_urgent:
+        """Leave a queue of a few small batches to the end of the round."""
+        if self._rounds is None or self._is_urgent:
             return False
-        return self._pacer.hold(self._end_round, len(self._queued), self._queued_bytes, self._bulk_bytes)
-
-    def shorten_rounds(self) -> None:
-        if self._pacer is not None:
-            self._pacer.shorten_rounds()
+        return self._rounds.hold(self._end_round, len(self._queued), self._bulk_bytes)
 
     def _end_round(self) -> None:
-        self._is_urgent = bool(self._queued)
-        self._flush_soon()
+        """Propose the queue now, or as soon as the log writer has finished the previous entry."""
+        if not self._queued:
+            return
+        self._is_urgent = True
+        if not self.group.is_writing:
+            self._propose()
 
     def _flush_soon(self) -> None:
         if self._queued and not self._is_flush_due:

@@ -22,8 +22,8 @@ TINY = [
     "against_quix --events 15000 --rounds 1",
     "ageing year --seals 4 --young-seals 2 --rounds 1",
     (
-        "capacity --parts lockstep single dashboards fixed --runs 1 --topics 2 --warmup 1 --kafka-warmup 1"
-        " --step-seconds 0.5 --rates 100 --seconds 0.5"
+        "capacity --parts lockstep single dashboards fixed waiting inserts --runs 1 --topics 2 --warmup 1"
+        " --kafka-warmup 1 --step-seconds 0.5 --rates 100 --seconds 0.5"
     ),
     "cep --events 20000 --faust-events 3000",
     "cep --only pipeline --decoding filled-whole --events 10000",
@@ -41,6 +41,7 @@ TINY = [
     "job_costs --split-mib 1 --partitions 4 --rounds 1",
     "kafka_perf_tools --rounds 1 --mb 1",
     "large_topic TMP/data --events 10000",
+    "latency --loads 100x2 --turns 1 --seconds 0.5 --kafka-warmup 1",
     "line_protocol --points 1000 --rounds 1",
     "line_protocol --topics 2",
     "load_rate --rows 1000",

@@ -24,6 +24,11 @@ def produces(*, of_1000: int) -> dict[str, str]:
     return {name.format(bound): f"0+{count}x180" for bound, count in up_to.items()}
 
 
+def loop_delays(*, mean_ms: int) -> dict[str, str]:
+    """Return a histogram of the event loop's delay with 1,000 samples a minute."""
+    return {"timesplit_loop_delay_seconds_sum": f"0+{mean_ms}x180", "timesplit_loop_delay_seconds_count": "0+1000x180"}
+
+
 def remote_cache(*, hits: int) -> dict[str, str]:
     """Return a full block cache with 600 misses and `hits` hits a minute."""
     series = {"misses_total": "0+600x180", "hits_total": f"0+{hits}x180", "bytes": "99x180", "limit_bytes": "100x180"}
@@ -87,6 +92,7 @@ FIRING = {
         {'timesplit_kafka_closed_total{reason="a fault of ours"}': "0x175 1x5"},
         {'timesplit_kafka_errors_total{code="UNKNOWN_SERVER_ERROR"}': "3x180"},
     ),
+    "TimesplitLittleHeadroom": (loop_delays(mean_ms=15), loop_delays(mean_ms=5)),
     "TimesplitSlowProduce": (produces(of_1000=900), produces(of_1000=999)),
     "TimesplitIndexBehind": (
         {'timesplit_live_lag_records{topic="t"}': "20000x180"},

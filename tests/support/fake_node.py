@@ -614,8 +614,6 @@ class FakeConfigs(FakeService):
 
 
 class FakePartitions(FakeService):
-    def shorten_rounds(self): ...
-
     def get_resolved(self):
         return NOTHING_RESOLVED
 

@@ -38,7 +38,6 @@ class Environment:
     - `peering` has the links of a cluster member, and its `find_cluster` must have returned.
     - `is_embedded` means that the node runs inside a user's program.
     - With `is_read_only`, a member serves its stored data and takes no part in Raft.
-    - `busy_us` returns how long the event loop has been busy. Without it, rounds of commits stay short.
     - `raft` has the monotonic clock and the log's threads. The logs are on `disk`, by default in the data directory.
     - `overrides` replaces fields of the components' settings, by class: intervals, job runners, probes and the bucket.
     """
@@ -50,7 +49,6 @@ class Environment:
     is_read_only: bool = False
     release: Release = RELEASE
     wall_ms: Callable[[], int] = wall_ms
-    busy_us: Callable[[], int] = int
     random: Random = field(default_factory=SystemRandom)
     logger: logging.Logger = field(default_factory=lambda: logging.getLogger("timesplit"))
     raft: HostDependencies = field(default_factory=HostDependencies)

@@ -230,7 +230,6 @@ def _make_parts(
     keep_bytes, reserve_bytes = settings.log_keep_bytes, settings.disk_reserve_bytes
     measure_memory = node_bytes if not is_embedded and can_measure_memory() else None
     return NodeParts(
-        busy_us=environment.busy_us,
         groups=configure(
             GroupLimits,
             session_min_ms=settings.group_session_min_ms,

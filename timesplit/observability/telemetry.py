@@ -43,11 +43,16 @@ class HistogramSample:
 
 
 class LoopProbe:
-    """Measures how late the event loop wakes a sleeping task, which reveals callbacks that block the loop."""
+    """Measures how late the event loop wakes a sleeping task.
+
+    The longest delays reveal callbacks that block the loop. The mean shows the node's headroom: a node fills its core
+    long before its peak, and then absorbs further load in longer iterations (`sharding.shards.commit_rounds`).
+    """
 
     def __init__(self) -> None:
         self.worst_ms = 0.0
         self.slow_count = 0
+        self.delays = LatencyHistogram()
 
     async def run(self) -> None:
         while True:
@@ -56,8 +61,13 @@ class LoopProbe:
             late_ms = (time.perf_counter() - started - PROBE_EVERY_S) * 1000
             self.worst_ms = max(self.worst_ms, late_ms)
             self.slow_count += late_ms > SLOW_CALLBACK_MS
+            # The loop rounds its timers to milliseconds, so one can also be early.
+            self.delays.add(max(0, round(late_ms * 1e6)))
 
-    def collect(self) -> Iterable[MetricSample]:
+    def collect(self) -> Iterable[MetricSample | HistogramSample]:
+        yield HistogramSample(
+            name="loop_delay_seconds", help="Time that ready work waits for the event loop.", durations=self.delays
+        )
         worst_s = self.worst_ms / 1_000
         yield MetricSample(name="loop_delay_max_seconds", help="Longest delay of the event loop.", value=worst_s)
         yield MetricSample(

@@ -11,7 +11,6 @@ from gateway.kafka.listener import Listener
 from gateway.kafka.offsets_topic import OffsetsTopic
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.settings import KafkaSettings
-from oscompat.threads import BusyClock
 
 from ..assembly.environment import wall_ms
 from ..assembly.wiring import NodeAssembly
@@ -39,7 +38,6 @@ def wire_kafka(settings: Settings, assembly: NodeAssembly, security: ListenerSec
         ),
         logins=_make_logins(settings, assembly, security),
         registry=assembly.registry,
-        busy_us=BusyClock(),
     )
 
 

@@ -25,7 +25,6 @@ import anyio
 
 from gateway.http.health_reason import Reason
 from oscompat.directory_guard import DirectoryReplacedError, guard_current_thread, release_current_thread
-from oscompat.threads import BusyClock
 from raft.errors import DataDirectoryError as RaftDirectoryError
 from raft.errors import FormatRefusedError, UnknownFormatError
 from raft.interfaces import GroupId
@@ -317,7 +316,6 @@ class _NodeResources:
             on_failure=on_failure,
             peering=self._peering,
             is_read_only=self._is_read_only,
-            busy_us=BusyClock(),
         )
         self._assembly = wire_node(settings, environment)
         if (peering := self._peering) is not None:

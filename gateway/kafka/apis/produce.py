@@ -12,7 +12,7 @@ Source: KIP-98 (idempotence), KIP-467 (error messages), KIP-516 (topic ids), KIP
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain, islice
 from time import perf_counter_ns
@@ -105,6 +105,18 @@ def handle(request: ProduceRequest, context: RequestContext) -> object:
         series.extend(operation.try_append_request, context.time_slice)
         context.server.metrics.requests[context.route.key] += series.joined_count
     return operation.end()
+
+
+def adopt(request: ProduceRequest, name: str, context: RequestContext, started_ns: int) -> Callable[[Exception], None]:
+    """Take over a request whose only batch `lone_produce` has appended, and return the callback for its failure."""
+    topic = request.topic_data[0]
+    data = topic.partition_data[0]
+    response = PartitionProduceResponse(data.index, 0, UNFINISHED)
+    operation = _ProduceOperation(context, request.acks, request.timeout_ms, started_ns)
+    operation.topics.append(TopicProduceResponse(topic.name, topic.topic_id, [response]))
+    operation.unfinished_count += 1
+    operation.end()
+    return _Batch(operation, name, topic.topic_id, data.records or _NO_RECORDS, response).on_done
 
 
 async def _continue(operation: _ProduceOperation, steps: Iterator[_Batch | None]) -> object:

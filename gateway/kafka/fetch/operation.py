@@ -49,11 +49,7 @@ JOINED_BYTES_MAX = 64 << 10
 COPIED_BYTES_MAX = 1 << 20
 """Beyond this size, a response takes no further short path and is not joined."""
 SMALL_READ_BYTES = 8 << 10
-"""Each partition with records adds this much to `JOINED_BYTES_MAX` and `PACED_BYTES_MAX`."""
-PACED_RESPONSES = 8
-"""How many responses may be paced after one in which several partitions had records."""
-PACED_BYTES_MAX = 256 << 10
-"""A consumer with larger responses is not paced, because larger ones would not be cheaper per record."""
+"""Each partition with records adds this much to `JOINED_BYTES_MAX`."""
 
 PendingRead = Awaitable[FetchResult] | GapFilter
 
@@ -125,11 +121,6 @@ class FetchOperation:
         if len(state.due) > INLINE_PARTITIONS_MAX:
             return self._begin_cooperatively()
         state.acquire(self._finish)
-        if delay_ms := self._compute_delay_ms():
-            self._wait_ms -= delay_ms
-            self._timer = asyncio.get_running_loop().call_later(delay_ms / 1000, self._end_delay)
-            self._context.finish_now = self._finish
-            return PENDING
         try:
             self._read_due()
             return self._end_or_wait()
@@ -158,16 +149,6 @@ class FetchOperation:
     def _list_conditions(self) -> Sequence[object]:
         """Return everything besides the partitions themselves on which the responses of quiet ones depend."""
         return self._is_committed_only, self._acl_change_count, self._context.connection.principal
-
-    def _compute_delay_ms(self) -> int:
-        if not self._state.paced_count or self._bytes_min <= 0:
-            return 0
-        delay_us = self._context.server.fetch_pacer.compute_delay_us(self._state.responded_us)
-        return min(self._wait_ms, round(delay_us / 1000))
-
-    def _end_delay(self) -> None:
-        self._timer, self._started_ns = None, perf_counter_ns()
-        self._step()
 
     def _end_or_wait(self) -> object:
         if not self._reading_count:
@@ -471,10 +452,7 @@ class FetchOperation:
     def _on_due(self) -> None:
         self._state.on_due, self._started_ns = None, perf_counter_ns()
         # Many partitions may change in one loop iteration. Read them together afterwards.
-        if self._state.paced_count and (delay_us := self._context.server.fetch_pacer.compute_gather_us()):
-            asyncio.get_running_loop().call_later(delay_us / 1e6, self._step)
-        else:
-            asyncio.get_running_loop().call_soon(self._step)
+        asyncio.get_running_loop().call_soon(self._step)
 
     def _step(self) -> None:
         if self._is_finished or self._reading_count:
@@ -497,8 +475,6 @@ class FetchOperation:
             self._wait()
 
     def _expire(self) -> None:
-        if self._state.due:  # The wait for further commits ends too.
-            self._step()
         self._started_ns = 0  # not measured: the time reflects the client's max wait, not node latency
         if self._remote_reads and not self._is_overdue and not self._has_news():
             self._is_overdue = True
@@ -530,9 +506,6 @@ class FetchOperation:
     def _end(self) -> SlicedResponse:
         self._stop()
         state, server = self._state, self._context.server
-        # A paced request can end before it has read anything.
-        for cached in [one for one in state.due if not one.reported and one not in self._entries]:
-            self._add_entry(cached)
         if self._node.access.acl_change_count != self._acl_change_count:
             self._drop_revoked()
         news = self._encode_news()
@@ -606,9 +579,6 @@ class FetchOperation:
     def _prepare_next_request(self) -> None:
         """Record where each partition is quiet. Those with records move behind the others, so that none starves."""
         state = self._state
-        is_caught_up = self._bytes_max - self._bytes_left <= PACED_BYTES_MAX + SMALL_READ_BYTES * len(
-            self._served or self._served_tails
-        )
         unserved, served = dict[CachedPartition, None](), self._served_tails
         for cached, entry in self._entries.items():
             result, cached.quiet_offset = entry.fetched, None
@@ -617,18 +587,12 @@ class FetchOperation:
                 cached.unwatch()
             elif result is not None and entry.is_current and cached not in state.due:
                 cached.quiet_offset = result.last_stable_offset if self._is_committed_only else result.high_watermark
-            if result is None or result.is_truncated:
-                is_caught_up = False
             if result is not None and result.size_bytes:
                 state.due.pop(cached, None)
                 served[cached] = None
             elif cached.offset != cached.quiet_offset:
                 unserved[cached] = None
         state.due = unserved | state.due | served
-        # A client that waits for each record before it produces the next one never has two partitions with records.
-        paced_count = PACED_RESPONSES if len(served) > 1 else max(0, state.paced_count - 1)
-        state.paced_count = paced_count if is_caught_up else 0
-        state.responded_us = self._context.server.fetch_pacer.now_us()
 
     def _withhold(self, news: Iterable[CachedPartition]) -> SlicedResponse:
         """Return the empty response for a throttled consumer (KIP-219). As in Kafka, it opens no session."""

@@ -131,8 +131,6 @@ class FetchState:
         self.on_due: Callable[[], None] | None = None
         self.finish_request: Callable[[], None] | None = None
         """Ends the request that is using the state, or is None."""
-        self.responded_us = self.paced_count = 0
-        """The time of the last response, and the number of further ones that may be paced."""
         self.rechecked_s = 0.0
         """When the replicas for a consumer with a rack were last chosen for all partitions."""
         self._cache = cache

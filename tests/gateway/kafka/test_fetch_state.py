@@ -1,11 +1,10 @@
-"""What a connection remembers between fetches: its cost, its bounds, fetch sessions and pacing."""
+"""What a connection remembers between fetches: its cost, its bounds, and fetch sessions."""
 
 from random import Random
 
 import pytest
 
 from gateway.kafka.connection import KafkaConnection
-from gateway.kafka.fetch.pacer import INTERVAL_US_MAX, FetchPacer
 from gateway.kafka.fetch.state import IDLE_MS_MAX, PARTITION_BYTES, next_session_number
 from gateway.kafka.settings import KafkaSettings
 from gateway.wire.error_codes import ErrorCode
@@ -207,29 +206,3 @@ async def test_state_beyond_the_budget_or_unused_for_long_is_dropped():
         listener.pass_time(IDLE_MS_MAX)
         assert listener.server.context.fetch_cache.used_bytes == 0
         assert (await small.fetch()).error_code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
-
-
-def test_consumers_are_paced_only_while_the_loop_is_busy():
-    now_us = used_us = 0
-    pacer = FetchPacer(lambda: now_us, lambda: used_us)
-    for load, delay_us in [(0.05, 0), (0.9, INTERVAL_US_MAX - 1_000), (0.05, 0)]:
-        now_us, used_us = now_us + 1_000_000, used_us + load * 1_000_000
-        assert pacer.compute_delay_us(now_us - 1_000) == delay_us
-
-
-async def test_only_a_caught_up_consumer_of_several_busy_partitions_is_paced(monkeypatch):
-    monkeypatch.setattr(FetchPacer, "compute_delay_us", lambda *_: 30_000_000)
-    async with served() as listener:
-        listener.node.add_topic("u", 1)
-        await fill(listener, 2)
-        client = await fill(listener, 2, partition=1)
-        behind = fetch_request(*BOTH, wait_ms=30_000, partition_bytes_max=1)
-        single = fetch_request(wait_ms=30_000)
-        for request in (behind, behind, single, single, fetch_request(*BOTH, wait_ms=30_000)):
-            assert count_batches(fetched(await client.call("fetch", 12, request))[0])
-        assert list_counts(await client.call("fetch", 12, fetch_request(*BOTH, wait_ms=5))) == [(0, 2), (1, 2)]
-        client.send("fetch", 12, fetch_request(*BOTH, ("u", 0, 0), wait_ms=30_000))
-        await listener.until(lambda: listener.metrics.requests[1] == 7)
-        for connection in [*listener.server._connections]:
-            connection.drain()
-        assert list_counts((await client.receive())[1]) == [(0, 0), (1, 0), (0, 0)]

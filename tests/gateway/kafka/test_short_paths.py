@@ -13,7 +13,6 @@ from gateway.kafka.connection import KafkaConnection
 from gateway.kafka.listener import PLAIN_LISTENER
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.settings import KafkaSettings
-from gateway.kafka.wait_detector import BURSTS_MIN
 from gateway.wire.error_codes import ErrorCode
 from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from gateway.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -30,7 +29,7 @@ from sharding.access.interfaces import (
 from sharding.api.partitions import NOTHING_RESOLVED
 from sharding.api.topics import NewTopic
 from sharding.cluster.replicas.membership import Membership
-from sharding.errors import PolicyViolationError
+from sharding.errors import NotLeaderError, PolicyViolationError
 from sharding.services.partitions import PartitionService
 from sharding.shards.shard_state import Chain
 from store import kernel
@@ -38,7 +37,6 @@ from store.encoding.compression import Compression
 from store.model.events import Record
 from store.model.schema import Schema
 from store.records.batches import NO_PRODUCER, Producer, encode_batch, read_header, split_batches, stamp_max_timestamp
-from tests.support.fake_clock import FakeClock
 from tests.support.node_cluster import node_cluster
 from tests.support.produce import produce_request, produced
 from tests.support.raw_kafka import RawClient, batch_of
@@ -108,7 +106,7 @@ class Story:
         self.consumers = [
             Consumer(server, *one, has_session=one[0] == 16) for one in ((16, 0), (16, 1), (11, 1), (4, 0))
         ]
-        self.step = 0
+        self.step = self.burst_count = 0
 
     async def run(self):
         for name in TOPICS:
@@ -178,11 +176,15 @@ class Story:
         return memoryview(self.draw(batch, batch[:-1] + b"\xff", batch[:30], batch * 2))
 
     def produce(self):
-        """Send a burst of requests, most with one batch as from librdkafka, and return their number."""
+        """Send requests, most with one batch as from librdkafka, and return their number.
+
+        They arrive in one read, or each in its own.
+        """
         for place in PLACES:
             for one in self.cluster[1].partition(*place).producers():
                 self.sequences[place, one.producer_id] = one.last_sequence + 1
         version = self.random.choice([3, 7, 10, 13])
+        self.burst_count += 1
         for number in range(12):
             topics = []
             for name, index in self.random.choices(PLACES, k=1 if number % 6 else 6):
@@ -193,6 +195,8 @@ class Story:
             self.producer.send(
                 "produce", self.draw(version, 9), ProduceRequest(None, self.draw(-1, 1, 5), 9_000, topics)
             )
+            if self.burst_count % 2:
+                self.producer.flush()
         self.producer.flush()
         return 12
 
@@ -311,7 +315,7 @@ async def test_the_short_paths_change_no_response_and_no_record(seed, monkeypatc
         monkeypatch.setattr(PartitionService, "get_resolved", lambda _: NOTHING_RESOLVED)
     for short, general in zip(stories[0].log, stories[1].log, strict=True):
         assert short == general
-    assert len(counts) == 5
+    assert len(counts) == 7
     assert min(counts.values()) > 50, counts
     assert len(stories[0].codes) >= 14
 
@@ -333,6 +337,52 @@ async def test_a_series_of_any_codec_gets_a_response_for_each_request_when_its_c
             (at, ErrorCode.REQUEST_TIMED_OUT) for at in sent
         ]
         assert server.metrics.requests[0] == sum(server.metrics.produces.counts) == 10
+
+
+async def fail_by_timeout(cluster, client):
+    client.connection.sweep(60_000, is_backlog_high=False)
+
+
+async def fail_by_election(cluster, client):
+    cluster[1].partition("t").shard._fail_all(NotLeaderError(2))
+
+
+@pytest.mark.parametrize("version", [7, 10, 13])
+@pytest.mark.parametrize("fail", [fail_by_timeout, fail_by_election])
+async def test_a_lone_request_that_fails_later_gets_the_response_of_the_handler(monkeypatch, version, fail):
+    counts = count_short_paths(monkeypatch)
+    async with node_cluster(1, components={"now_ms": lambda: NOW_MS}) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        topic_id = cluster.node(1).topics.get("t").topic_id.bytes
+        data = PartitionProduceData(0, memoryview(batch_of(b"v", timestamp_ms=NOW_MS)))
+        request = ProduceRequest(None, -1, 9_000, [TopicProduceData("t", topic_id, [data])])
+        server = make_server(cluster.node(1))
+        short, general = Client(server), Client(server)
+        await short.call("produce", version, request)
+        for client in (short, general):
+            client.send("produce", version, request)
+            client.flush()
+        assert counts["try_start", True] == 1
+        for client in (short, general):
+            await fail(cluster, client)
+        (_, response), (_, expected) = await short.receive(), await general.receive()
+        assert response == expected
+        assert produced(response).error_code in {ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_LEADER_OR_FOLLOWER}
+        assert server.metrics.requests[0] == sum(server.metrics.produces.counts) == 3
+
+
+async def test_lone_requests_stop_at_the_limit_of_requests_in_flight():
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        client = Client(make_server(cluster.node(1)))
+        limit = KafkaSettings().inflight_requests_max
+        await client.call("produce", 10, produce_request())
+        for _ in range(limit + 2):
+            client.send("produce", 10, produce_request())
+            client.flush()
+        assert len(client.connection._in_flight) == limit
+        offsets = [produced((await client.receive())[1]).base_offset for _ in range(limit + 2)]
+        assert offsets == [*range(1, limit + 3)]
 
 
 async def test_a_stalled_shard_delays_the_earlier_responses_of_a_series_only_until_the_sweep():
@@ -362,23 +412,3 @@ async def test_an_old_version_cannot_send_zstd_on_the_short_path():
         )
         codes = [produced(await client.call("produce", version, request)).error_code for version in (7, 6)]
         assert codes == [0, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE]
-
-
-@pytest.mark.parametrize(
-    ("depth", "width", "pause_ms", "call_count"), [(1, 1, 5, 3), (5, 1, 1, 3), (1, 1, 100, 0), (5, 9, 1, 0)]
-)
-async def test_only_a_producer_that_waits_for_responses_shortens_the_rounds(depth, width, pause_ms, call_count):
-    async with node_cluster(1) as cluster:
-        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
-        clock, request = FakeClock(0), produce_request()
-        client = Client(make_server(cluster.node(1), lambda: clock.now_ms() * 1_000))
-        request.topic_data *= width
-        with patch.object(cluster.node(1).partitions, "shorten_rounds") as shorten:
-            for _ in range(BURSTS_MIN + 3):
-                sent = [client.send("produce", 10, request) for _ in range(depth)]
-                client.flush()
-                clock.advance(40)
-                for _ in sent:
-                    await client.receive()
-                clock.advance(pause_ms)
-        assert shorten.call_count == call_count
