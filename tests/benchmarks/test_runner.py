@@ -49,6 +49,7 @@ TINY = [
     "materialized_views --events 30000 --rounds 1 --topics 2 --rate 100 --window-seconds 2 --seconds 3 --warmup 1",
     "memory_bound --seconds 1",
     "memory_bound --seconds 1 --container-mib 512",
+    "merge_costs --shapes trades --row-groups 0.01 --rounds 1",
     "mirror --gb 0.2 --topics 2 --rate 100 --warmup 1 --seconds 1",
     "misbehaving_clients --connections 8 --turns 1 --seconds 1",
     (

@@ -101,12 +101,13 @@ class Story:
 
     def __init__(self, cluster, seed):
         self.cluster, self.node, self.random = cluster, cluster.node(1), Random(seed)
-        server = make_server(self.node)
+        self.server = server = make_server(self.node)
+        self.lone_producer = Client(server)
         self.producer, self.sequences, self.log, self.codes = Client(server), Counter(), [], set()
         self.consumers = [
             Consumer(server, *one, has_session=one[0] == 16) for one in ((16, 0), (16, 1), (11, 1), (4, 0))
         ]
-        self.step = self.burst_count = 0
+        self.step = 0
 
     async def run(self):
         for name in TOPICS:
@@ -155,6 +156,7 @@ class Story:
         for _ in range(2):
             count = self.produce()
             await self.receive(count)
+            await self.produce_alone()
             for consumer in self.consumers:
                 await self.fetch(consumer)
 
@@ -175,34 +177,42 @@ class Story:
         stamp_max_timestamp(batch, read_header(batch), self.draw(max(times), -1))
         return memoryview(self.draw(batch, batch[:-1] + b"\xff", batch[:30], batch * 2))
 
-    def produce(self):
-        """Send requests, most with one batch as from librdkafka, and return their number.
-
-        They arrive in one read, or each in its own.
-        """
+    def read_sequences(self):
         for place in PLACES:
             for one in self.cluster[1].partition(*place).producers():
                 self.sequences[place, one.producer_id] = one.last_sequence + 1
+
+    def send(self, client, version, batch_count):
+        topics = []
+        for name, index in self.random.choices(PLACES, k=batch_count):
+            data = PartitionProduceData(self.draw(index, index, 2, -1), self.make_batch((name, index)))
+            topics.append(TopicProduceData(self.draw(name, name, "none", "stream.__time"), self.get_id(name), [data]))
+        client.send("produce", self.draw(version, 9), ProduceRequest(None, self.draw(-1, 1, 5), 9_000, topics))
+
+    def produce(self):
+        """Send a burst of requests, most with one batch as from librdkafka, and return their number."""
+        self.read_sequences()
         version = self.random.choice([3, 7, 10, 13])
-        self.burst_count += 1
         for number in range(12):
-            topics = []
-            for name, index in self.random.choices(PLACES, k=1 if number % 6 else 6):
-                data = PartitionProduceData(self.draw(index, index, 2, -1), self.make_batch((name, index)))
-                topics.append(
-                    TopicProduceData(self.draw(name, name, "none", "stream.__time"), self.get_id(name), [data])
-                )
-            self.producer.send(
-                "produce", self.draw(version, 9), ProduceRequest(None, self.draw(-1, 1, 5), 9_000, topics)
-            )
-            if self.burst_count % 2:
-                self.producer.flush()
+            self.send(self.producer, version, 1 if number % 6 else 6)
         self.producer.flush()
         return 12
 
-    async def receive(self, count):
+    async def produce_alone(self):
+        """Send requests that each arrive in a read of their own."""
+        self.read_sequences()
+        version = self.random.choice([7, 10, 13])
+        # The clock stands still, so a rejection would keep this connection off the short path for good.
+        if self.lone_producer.connection.retries.end_ms > 0:
+            self.lone_producer = Client(self.server)
+        for _ in range(6):
+            self.send(self.lone_producer, version, self.draw(1, 2))
+            self.lone_producer.flush()
+        await self.receive(6, self.lone_producer)
+
+    async def receive(self, count, client=None):
         for _ in range(count):
-            self.log.append(found := await self.producer.receive())
+            self.log.append(found := await (client or self.producer).receive())
             self.codes |= {one.error_code for topic in found[1].responses for one in topic.partition_responses}
         await asyncio.sleep(0.05)  # Batches with acks=1 commit.
 
