@@ -12,6 +12,7 @@ from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 
 from ..authentication.distinguished_names import parse_subject
 from ..descriptor_reserve import RESERVE, ListenerKind
+from .lone_record import WHOLE_BODY, WHOLE_BODY_BYTES_MAX
 from .problems import problem_response
 
 # Copying a larger body would cost more than a second system call.
@@ -70,6 +71,7 @@ class BoundedProtocol(HttpToolsProtocol):
     _is_admitted = False
     """Whether this connection has been within the limit. Further connections then cannot displace it."""
     _head_bytes = 0
+    _body_bytes = 0
     _is_reading_head = True
     _head_deadline: asyncio.TimerHandle | None = None
 
@@ -112,6 +114,7 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def on_message_begin(self) -> None:
         super().on_message_begin()
+        self._body_bytes = 0
         if self._certificate_subject:
             self.scope["extensions"] = {"tls": {"client_cert_name": self._certificate_subject}}
         if not self._is_reading_head:
@@ -131,6 +134,16 @@ class BoundedProtocol(HttpToolsProtocol):
         # The response to HEAD has no second write.
         if self.cycle is not previous and self.scope["method"] != "HEAD":
             self.cycle.transport = cast("asyncio.Transport", _ResponseWriter(self.transport, self.loop))
+
+    def on_body(self, body: bytes) -> None:
+        self._body_bytes += len(body)
+        super().on_body(body)
+
+    def on_message_complete(self) -> None:
+        super().on_message_complete()
+        # The application may already have taken a part of the body.
+        if not self.cycle.more_body and len(self.cycle.body) == self._body_bytes <= WHOLE_BODY_BYTES_MAX:
+            cast("dict[str, object]", self.scope)[WHOLE_BODY] = bytes(self.cycle.body)
 
     def send_400_response(self, msg: str) -> None:
         self._reject(400, "INVALID_REQUEST", msg)

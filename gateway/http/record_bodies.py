@@ -281,7 +281,7 @@ def _try_parse_envelopes(body: bytes, *, is_lines: bool, is_strict: bool = False
         if lines and not _is_envelope_line(lines[0][1]):
             return None
         _check_count(len(lines))
-        return [_parse_envelope(line, f"line {number}") for number, line in lines]
+        return [parse_record_envelope(line, f"line {number}") for number, line in lines]
     if body.lstrip()[:1] != b"{":
         # The body is an array, a table or unreadable. The file reader parses it or reports the error.
         return None
@@ -306,7 +306,7 @@ def _try_parse_envelopes(body: bytes, *, is_lines: bool, is_strict: bool = False
             raise HttpError(400, str(error)) from error
         return _try_parse_envelopes(strict, is_lines=False, is_strict=True)
     _check_count(len(records))
-    return [_parse_envelope(one, f"record {number}") for number, one in enumerate(records, 1)]
+    return [parse_record_envelope(one, f"record {number}") for number, one in enumerate(records, 1)]
 
 
 def _numbered_lines(body: bytes) -> Iterator[tuple[int, bytes]]:
@@ -339,7 +339,7 @@ def _is_envelope_line(line: bytes) -> bool:
     return names.keys() <= FIELDS or isinstance(names.get("value"), dict)
 
 
-def _parse_envelope(content: bytes | msgspec.Raw, location: str) -> NewRecord:
+def parse_record_envelope(content: bytes | msgspec.Raw, location: str) -> NewRecord:
     """Parse one record envelope. Raises HttpError 400 with a message that starts with `location`."""
     try:
         found = parse_envelope(content)

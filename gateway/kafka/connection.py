@@ -291,7 +291,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 # Before a login it is not known whose quota applies.
                 context.usage = RequestUsage(len(frame))
             if context.route.key == PRODUCE:
-                self._prepare_short_paths(context, frame)
+                self._prepare_short_paths(context, request, frame)
             outcome = context.route.handle(request, context)
             if context.usage is not None:
                 context.usage.pause()
@@ -320,7 +320,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if len(self._in_flight) >= self._server_context.settings.inflight_requests_max:
             self._blocked |= BLOCKED_ON_IN_FLIGHT
 
-    def _prepare_short_paths(self, context: RequestContext, frame: memoryview) -> None:
+    def _prepare_short_paths(self, context: RequestContext, request: object, frame: memoryview) -> None:
         """Let the Produce requests behind this one join it, or if there are none, expect further lone ones."""
         if context.held_bytes or context.usage is not None or type(self._transport) is TlsDrainTransport:
             return
@@ -328,8 +328,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
             context.series = ProduceSeries(self._reader, frame, context.route, context.correlation_id)
             return
         path = self._lone_path
-        is_prepared = path is not None and path.route is context.route and path.client_id == context.client_id
-        if not is_prepared and LonePath.supports(context):
+        if not LonePath.supports(context, request):
+            self._lone_path = None  # It would decode each further request of this kind in vain.
+        elif path is None or path.route is not context.route or path.client_id != context.client_id:
             self._lone_path = LonePath(frame, context)
 
     def _start_coroutine(self, context: RequestContext, work: Coroutine[object, object, object]) -> None:

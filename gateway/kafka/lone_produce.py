@@ -28,6 +28,12 @@ _CLIENT_ID_LENGTH: Final = struct.Struct(">h")
 _AWAITED_ACKS: Final = frozenset({-1, 1})
 
 
+def _has_one_plain_batch(request: ProduceRequest) -> bool:
+    if request.transactional_id is not None or request.acks not in _AWAITED_ACKS:
+        return False
+    return len(request.topic_data) == 1 and len(request.topic_data[0].partition_data) == 1
+
+
 class LoneRequest(RequestContext, kw_only=True):
     """An accepted request. To its connection, it is like any other request in flight."""
 
@@ -77,11 +83,13 @@ class LonePath:
         self._decode = cast("Callable[[memoryview, int], tuple[ProduceRequest, int]]", route.decode)
 
     @staticmethod
-    def supports(context: RequestContext) -> bool:
+    def supports(context: RequestContext, request: object) -> bool:
         """Return whether requests like this one have no rule that only the handler applies."""
         route = context.route
         # A wrapped handler, as for tracing, must see each request.
-        return route.version >= produce.ZSTD_FROM and route.handle is route.api.handle
+        if route.version < produce.ZSTD_FROM or route.handle is not route.api.handle:
+            return False
+        return isinstance(request, ProduceRequest) and _has_one_plain_batch(request)
 
     def try_start(self, received: bytearray, size: int) -> LoneRequest | None:
         """Append the batch in the first `size` bytes, which begin a frame, or return None having done nothing."""
@@ -102,11 +110,9 @@ class LonePath:
         except MalformedError:
             return None
 
-        if request.transactional_id is not None or request.acks not in _AWAITED_ACKS or len(request.topic_data) != 1:
+        if not _has_one_plain_batch(request):
             return None
         topic = request.topic_data[0]
-        if len(topic.partition_data) != 1:
-            return None
         data = topic.partition_data[0]
         resolved = server.node.partitions.get_resolved()[topic.name or topic.topic_id]
         partition = resolved.writable.get(data.index)

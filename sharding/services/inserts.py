@@ -43,6 +43,7 @@ from ..topics.batch_builder import (
     Rows,
     build_batches,
     compute_size_bounds,
+    try_build_lone_batch,
 )
 from ..topics.batch_validation import validate_produced_batch
 from ..topics.configs import get_int_config, may_have_late_events
@@ -62,6 +63,7 @@ INLINE_BYTES_MAX = 8 * 1024
 INLINE_COLUMN_RECORDS_MAX = 1_500
 INLINE_COLUMN_BYTES_MAX = 512 * 1024
 APPEND_DEADLINE_S = 30.0
+TIMED_OUT = "The insert timed out. The record may be stored."
 NO_OFFSET = -1
 ON_TIME = Lateness()
 
@@ -169,6 +171,24 @@ class Inserts:
         After TimedOutError or NotLeaderError, the record may still have been stored; any other error is a rejection.
         Raises UnknownPartitionError or InvalidTopicError, in which case nothing was stored.
         """
+        if len(records) != 1 or ack != "quorum":
+            return await self._insert_any(topic, records, ack, is_upload=is_upload)
+        record = records[0]
+        index = self._choose_partition(record, topic.partition_count)
+        if (ended := self._try_start_lone(topic, index, record, is_upload=is_upload)) is not None:
+            return await self._finish_lone(topic, index, ended)
+        return await self._insert_any(topic, records, ack, is_upload=is_upload, chosen={index: [0]})
+
+    async def _insert_any(
+        self,
+        topic: Topic,
+        records: Sequence[NewRecord],
+        ack: Ack,
+        *,
+        is_upload: bool,
+        chosen: dict[int, Rows] | None = None,
+    ) -> InsertResult:
+        """`chosen` has the rows of each partition, if a second choice would skip a turn of the round-robin."""
         if topic.name == OFFSETS_TOPIC and not self._is_internal:
             raise InvalidTopicError(
                 f"Cannot insert into {topic.name!r}: it is an internal topic that only the nodes write to."
@@ -182,12 +202,13 @@ class Inserts:
         def build() -> tuple[BuiltBatches, Int64Array | None]:
             is_timed = is_upload and may_have_late_events(topic.configs)
             times_ms = read_upload_times(topic.configs, records, now_ms) if is_timed else None
-            return build_batches(records, self._rows_by_partition(topic, records), now_ms, bytes_max), times_ms
+            rows_by_partition = chosen or self._rows_by_partition(topic, records)
+            return build_batches(records, rows_by_partition, now_ms, bytes_max), times_ms
 
         # Hashing and building up to 100,000 records is CPU-bound, and must not block the event loop.
         is_small = _is_quick_to_build(records, topic.partition_count)
         built, times_ms = build() if is_small else await anyio.to_thread.run_sync(build, limiter=self._limiter)
-        timed_out = TimedOutError("The insert timed out. The record may be stored.")
+        timed_out = TimedOutError(TIMED_OUT)
         outcomes: _BatchOutcomes = {batch.rows[0]: timed_out for batch in built.batches}
         hold = nullcontext(ON_TIME)
         if times_ms is not None and len(times_ms):
@@ -198,41 +219,48 @@ class Inserts:
             partitions = {index: self._find_partition(topic, index) for index in built.partitions}
             if ack == "buffer":
                 await self._buffer(topic, built.batches, outcomes)
-            elif not await self._try_append_lone(topic, built.batches, outcomes):
+            else:
                 forward = partial(self._node.forwarding.append, topic)
                 await _Appends(outcomes, forward, self._limiter, self._now_ms).run(built.batches, partitions)
         parts = [BatchOutcome((row,), error) for row, error in built.rejected]
         for batch in built.batches:
-            if isinstance(outcome := outcomes[batch.rows[0]], NotLeaderError):
-                outcome = self._node.leaders.explain_error(topic, batch.partition, outcome)
+            outcome = self._explain(topic, batch.partition, outcomes[batch.rows[0]])
             parts.append(BatchOutcome(batch.rows, outcome))
         return InsertResult(sorted(parts, key=lambda part: part.rows[0]), lateness)
 
-    async def _try_append_lone(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes) -> bool:
-        """Append the only batch on its partition's short path and wait for the commit, or return False at once."""
-        if len(built) != 1:
-            return False
-        (batch,) = built
-        partition = self._node.partitions.get_resolved()[topic.topic_id.bytes].writable.get(batch.partition)
+    def _try_start_lone(
+        self, topic: Topic, index: int, record: NewRecord, *, is_upload: bool
+    ) -> "asyncio.Future[AppendResult | Exception] | None":
+        """Append one record on its partition's short path, or return None having done nothing."""
+        partition = self._node.partitions.get_resolved()[topic.topic_id.bytes].writable.get(index)
         if partition is None:
-            return False
-        loop = asyncio.get_running_loop()
-        ended: asyncio.Future[AppendResult | Exception] = loop.create_future()
+            return None
+        if is_upload and record.timestamp_ms is not None:
+            watermark_ms = self._node.streams.find_fenced_ms(topic)
+            if watermark_ms is not None and record.timestamp_ms <= watermark_ms:
+                return None  # The result may have to count the record as late.
+        now_ms = self._now_ms()
+        content = try_build_lone_batch(record, now_ms, INLINE_BYTES_MAX)
+        if content is None:
+            return None
+        ended: asyncio.Future[AppendResult | Exception] = asyncio.get_running_loop().create_future()
+        return ended if partition.try_append(content, -1, now_ms, partial(_settle, ended), None) else None
 
-        def end(result: AppendResult | Exception) -> None:
-            if not ended.done():
-                ended.set_result(result)
-
-        if not partition.try_append(batch.content, -1, self._now_ms(), end, None):
-            return False
-        timer = loop.call_later(APPEND_DEADLINE_S, end, outcomes[batch.rows[0]])
+    async def _finish_lone(
+        self, topic: Topic, index: int, ended: "asyncio.Future[AppendResult | Exception]"
+    ) -> InsertResult:
+        timer = asyncio.get_running_loop().call_later(APPEND_DEADLINE_S, _settle, ended, TimedOutError(TIMED_OUT))
         try:
             result = await ended
         finally:
             timer.cancel()
-        is_stored = isinstance(result, AppendResult)
-        outcomes[batch.rows[0]] = Stored(batch.partition, result.base_offset) if is_stored else result
-        return True
+        outcome = Stored(index, result.base_offset) if isinstance(result, AppendResult) else result
+        return InsertResult([BatchOutcome(range(1), self._explain(topic, index, outcome))])
+
+    def _explain(self, topic: Topic, index: int, outcome: Outcome) -> Outcome:
+        if isinstance(outcome, NotLeaderError):
+            return self._node.leaders.explain_error(topic, index, outcome)
+        return outcome
 
     async def _buffer(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes) -> None:
         """Buffer the partitions' batches concurrently, so that a remote leader or a full buffer delays no other."""
@@ -282,16 +310,15 @@ class Inserts:
             return self._partition_columns(records, topic.partition_count)
         rows: dict[int, list[int]] = {}
         for row, record in enumerate(records):
-            index = record.partition
-            if index is None:
-                key, partition_count = record.key, topic.partition_count
-                index = (
-                    next(self._round_robin) % partition_count
-                    if key is None
-                    else partition_for_key(key, partition_count)
-                )
-            rows.setdefault(index, []).append(row)
+            rows.setdefault(self._choose_partition(record, topic.partition_count), []).append(row)
         return {**rows}
+
+    def _choose_partition(self, record: NewRecord, partition_count: int) -> int:
+        if record.partition is not None:
+            return record.partition
+        if record.key is None:
+            return next(self._round_robin) % partition_count
+        return partition_for_key(record.key, partition_count)
 
     def _partition_columns(self, records: RecordColumns, partition_count: int) -> dict[int, Rows]:
         first, count = next(self._round_robin), len(records)
@@ -306,6 +333,11 @@ class Inserts:
         rows = np.argsort(chosen, kind="stable")
         indexes, starts = np.unique(chosen[rows], return_index=True)
         return {int(index): part.tolist() for index, part in zip(indexes, np.split(rows, starts[1:]), strict=False)}
+
+
+def _settle(ended: "asyncio.Future[AppendResult | Exception]", result: AppendResult | Exception) -> None:
+    if not ended.done():
+        ended.set_result(result)
 
 
 def _is_quick_to_build(records: Sequence[NewRecord], partition_count: int) -> bool:

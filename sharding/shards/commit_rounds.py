@@ -7,8 +7,11 @@ arrive during the work that follows each round, and the rounds grow until their 
 """
 
 import asyncio
+import logging
 from collections.abc import Callable
 from typing import Final
+
+log = logging.getLogger(__name__)
 
 QUIET_ITERATIONS: Final = 2
 """A round ends after this many consecutive iterations of the loop without a new batch."""
@@ -25,7 +28,7 @@ BUSY_S: Final = 0.25
 class CommitRounds:
     """All shards of a node share one instance, so that their syncs and messages coincide.
 
-    A shard adds each batch that it queues to `batch_count`.
+    A shard adds each small batch that it queues to `batch_count`. Large ones do not prolong a round.
     """
 
     def __init__(self) -> None:
@@ -80,4 +83,8 @@ class CommitRounds:
         held = self._held
         self._held = {}
         for on_end in held:
-            on_end()
+            try:
+                on_end()
+            except Exception:
+                # Nothing else would wake the remaining shards.
+                log.exception("A shard failed to propose its batches at the end of a round.")

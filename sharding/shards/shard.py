@@ -437,7 +437,7 @@ class Shard:
         )
         self.disk_allowance.remaining_bytes -= len(batch) * self.disk_allowance.record_cost
         head = append.encode_head()
-        if self._rounds is not None:
+        if self._rounds is not None and len(batch) < LARGE_BATCH_BYTES:
             self._rounds.batch_count += 1
         self._enqueue(_PendingCommand(append, acks, on_done, (head, batch), len(head) + len(batch)))
 

@@ -117,6 +117,16 @@ def build_batches(
     return BuiltBatches(list(rows_by_partition), found, rejected)
 
 
+def try_build_lone_batch(record: NewRecord, now_ms: int, bytes_max: int) -> memoryview | None:
+    """Encode a batch of one record, or return None if the record is larger or cannot be encoded."""
+    if _size_bound(record) > bytes_max:
+        return None
+    try:
+        return memoryview(bytearray(batches.encode_batch([_to_record(record, 0, now_ms)], base_offset=0)))
+    except (ValueError, OverflowError, struct.error):
+        return None
+
+
 def compute_size_bounds(records: Sequence[NewRecord]) -> list[int]:
     """Return an upper bound for each record's size in a batch."""
     return _compute_column_bounds(records) if isinstance(records, RecordColumns) else list(map(_size_bound, records))

@@ -18,6 +18,7 @@ from sharding.api.mirrors import MirrorRecord, Offset
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.services.inserts import BatchOutcome, InsertResult, Inserts, Outcome, Stored
+from sharding.topics.batch_builder import NewRecord
 from sharding.topics.configs import reads_lines
 from store.limits.traceback_cleanup import release_locals_on_error
 from store.model.schema import Schema
@@ -27,6 +28,7 @@ from ...files.topic_limits import TopicLimits
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success, check_topic_or_cluster, filter_describable, get_requester
+from ..lone_record import WHOLE_BODY, peek_lone_record
 from ..metrics import HttpMetrics
 from ..parameters import parse_flag
 from ..problems import HttpError, error_response
@@ -225,6 +227,8 @@ class TopicEndpoints:
         The records are durable when the response is sent, unless `ack=buffer` is set.
         """
         topic = self._topic(request)
+        if (record := peek_lone_record(request.scope)) is not None:
+            return await self._append_lone(request, topic, record)
         spec = parse_body_spec(
             request.headers,
             request.query_params,
@@ -243,7 +247,19 @@ class TopicEndpoints:
         response = await self._compute(
             is_small, lambda: _append_response(topic, result, has_positions=spec.has_positions)
         )
-        response.headers["X-As-Of"] = result.make_token(topic)
+        return self._complete_response(response, topic, result)
+
+    async def _append_lone(self, request: Request, topic: Topic, record: NewRecord) -> Response:
+        request.state.body_bytes = size_bytes = len(request.scope[WHOLE_BODY])
+        self._admission.reserve_body(size_bytes)
+        try:
+            result = await self._inserts.insert_batches(topic, [record], is_upload=True)
+        finally:
+            self._admission.release_body(size_bytes)
+        return self._complete_response(_append_response(topic, result, has_positions=True), topic, result)
+
+    def _complete_response(self, response: Response, topic: Topic, result: InsertResult) -> Response:
+        response.raw_headers.append((b"x-as-of", result.make_token(topic).encode()))
         self._metrics.rows_inserted += result.accepted_count
         return response
 

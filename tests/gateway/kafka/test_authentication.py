@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,6 +19,7 @@ from gateway.authentication.sasl_exchange import SaslIdentity
 from gateway.authentication.tls import ClientAuth, ReloadingTls, TlsFiles
 from gateway.kafka.authentication import LOGIN_MS_MAX
 from gateway.kafka.listener import Listener
+from gateway.kafka.lone_produce import LonePath
 from gateway.kafka.metrics import CloseReason
 from gateway.kafka.security_protocols import SecurityProtocol
 from gateway.kafka.settings import KafkaSettings
@@ -32,6 +34,7 @@ from sharding.access.interfaces import Mechanism, QuotaEntity, QuotaKey
 from tests.support.certificates import Authority
 from tests.support.kafka_listener import KafkaFixture, served
 from tests.support.logins import MemoryUsers, ScramClient
+from tests.support.produce import produce_request
 from tests.support.raw_kafka import RawClient
 
 HELLO = ApiVersionsRequest("raw", "1")
@@ -201,6 +204,20 @@ async def test_a_session_expires_unless_the_same_user_reauthenticates() -> None:
         listener.pass_time(50_000)
         assert (await log_in(client)).error_code == 0
         await client.call("metadata", 12, ALL_TOPICS)
+
+
+async def test_an_expired_session_cannot_write_on_the_path_for_lone_requests(monkeypatch) -> None:
+    monkeypatch.setattr(LonePath, "try_start", try_start := Mock(return_value=None))
+    async with make_sasl_listener(session_ms=60_000) as listener:
+        client = await listener.connect()
+        await log_in(client)
+        for _ in range(2):
+            await client.call("produce", 10, produce_request())
+        assert try_start.call_count == 1
+        listener.pass_time(60_000)
+        client.send("produce", 10, produce_request())
+        assert await client.is_closed_by_server()
+        assert try_start.call_count == 1
 
 
 async def test_an_address_with_many_failed_logins_is_paused_until_they_are_answered() -> None:

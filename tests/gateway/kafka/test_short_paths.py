@@ -7,6 +7,7 @@ from functools import partial
 from random import Random
 from unittest.mock import patch
 
+import anyio
 import pytest
 
 from gateway.kafka.connection import KafkaConnection
@@ -29,9 +30,11 @@ from sharding.access.interfaces import (
 from sharding.api.partitions import NOTHING_RESOLVED
 from sharding.api.topics import NewTopic
 from sharding.cluster.replicas.membership import Membership
-from sharding.errors import NotLeaderError, PolicyViolationError
+from sharding.errors import NotLeaderError, PolicyViolationError, TimedOutError
+from sharding.services.inserts import Inserts
 from sharding.services.partitions import PartitionService
 from sharding.shards.shard_state import Chain
+from sharding.topics.batch_builder import NewRecord
 from store import kernel
 from store.encoding.compression import Compression
 from store.model.events import Record
@@ -90,6 +93,10 @@ def make_server(node, monotonic_us=int):
     return KafkaServer(node, KafkaSettings(), wall_ms=lambda: NOW_MS, monotonic_us=monotonic_us)
 
 
+def make_inserts(node):
+    return Inserts(node, now_ms=lambda: NOW_MS, limiter=anyio.CapacityLimiter(1))
+
+
 class Consumer:
     def __init__(self, server, version, isolation, *, has_session):
         self.client, self.version, self.isolation = Client(server), version, isolation
@@ -103,6 +110,7 @@ class Story:
         self.cluster, self.node, self.random = cluster, cluster.node(1), Random(seed)
         self.server = server = make_server(self.node)
         self.lone_producer = Client(server)
+        self.inserts = make_inserts(self.node)
         self.producer, self.sequences, self.log, self.codes = Client(server), Counter(), [], set()
         self.consumers = [
             Consumer(server, *one, has_session=one[0] == 16) for one in ((16, 0), (16, 1), (11, 1), (4, 0))
@@ -157,6 +165,7 @@ class Story:
             count = self.produce()
             await self.receive(count)
             await self.produce_alone()
+            await self.insert()
             for consumer in self.consumers:
                 await self.fetch(consumer)
 
@@ -209,6 +218,14 @@ class Story:
             self.send(self.lone_producer, version, self.draw(1, 2))
             self.lone_producer.flush()
         await self.receive(6, self.lone_producer)
+
+    async def insert(self):
+        """Insert single rows, as the HTTP listener and the embedded database do."""
+        for name, index in self.random.choices(PLACES, k=2):
+            value = b'{"at":%d}' % NOW_MS + b" " * self.draw(0, 150, 9_000)
+            record = NewRecord(value, self.draw(b"k1", None), NOW_MS + self.draw(0, -900_000, 2_000), index)
+            (outcome,) = await self.inserts.insert(self.node.topics.get(name), [record])
+            self.log.append(repr(outcome))
 
     async def receive(self, count, client=None):
         for _ in range(count):
@@ -379,6 +396,22 @@ async def test_a_lone_request_that_fails_later_gets_the_response_of_the_handler(
         assert response == expected
         assert produced(response).error_code in {ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_LEADER_OR_FOLLOWER}
         assert server.metrics.requests[0] == sum(server.metrics.produces.counts) == 3
+
+
+@pytest.mark.parametrize("error_type", [TimedOutError, NotLeaderError])
+async def test_a_lone_insert_reports_a_commit_that_stalls_or_fails(monkeypatch, error_type):
+    counts = count_short_paths(monkeypatch)
+    async with node_cluster(1, components={"now_ms": lambda: NOW_MS}) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        insert = partial(make_inserts(cluster.node(1)).insert, cluster.node(1).topics.get("t"), [NewRecord(b"v")])
+        await insert()
+        shard, short_count = cluster[1].partition("t").shard, counts["try_append", True]
+        with patch.object(shard, "_propose"):
+            if error_type is NotLeaderError:
+                asyncio.get_running_loop().call_later(1, shard._fail_all, NotLeaderError(2))
+            (outcome,) = await insert()
+        assert type(outcome) is error_type
+        assert counts["try_append", True] == short_count + 1
 
 
 async def test_lone_requests_stop_at_the_limit_of_requests_in_flight():

@@ -63,6 +63,14 @@ async def test_a_long_queue_and_large_batches_do_not_wait():
     assert [CommitRounds().hold(list, *queue) for queue in queues] == [True, False, False]
 
 
+async def test_a_failing_shard_does_not_strand_the_others(caplog):
+    rounds = CommitRounds()
+    rounds.hold(lambda: 1 / 0, 1, 0)
+    assert await add_batches(rounds, 3) == [3]
+    assert "ZeroDivisionError" in caplog.text
+    caplog.clear()
+
+
 async def test_the_loop_counts_as_busy_only_shortly_after_a_large_round():
     rounds = CommitRounds()
     await add_batches(rounds, 2 * BUSY_BATCHES, quiet_iterations=QUIET_ITERATIONS)
