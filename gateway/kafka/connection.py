@@ -461,13 +461,17 @@ class KafkaConnection(asyncio.BufferedProtocol):
         in_flight = self._in_flight
         if not in_flight or in_flight[0] is not context or self._is_write_due:
             return
-        if len(in_flight) == 1:
-            # No other response can join this write, so writing now saves a loop iteration.
-            self.write_responses()
-        else:
+        if len(in_flight) > 1:
             # A commit completes many requests at once. Write their responses together afterwards.
             self._is_write_due = True
             self._server.write_soon(self)
+        elif self._blocked or self._out:
+            self.write_responses()
+        else:
+            # No other response can join this write, and there is nothing to unblock.
+            in_flight.clear()
+            if context.parts:
+                self._write(context.parts)
 
     def on_error(self, error: Exception) -> None:
         log.error("A request from %s failed unexpectedly. Closing the connection.", self.host, exc_info=error)
@@ -506,6 +510,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _flush_output(self) -> None:
         out, self._out = self._out, []
+        if out:
+            self._write(out)
+
+    def _write(self, out: Sequence[Buffer]) -> None:
         transport = self._transport
         if transport is None or transport.is_closing():
             return
