@@ -27,6 +27,7 @@ from ..authentication.errors import LoginRefusedError
 from ..authentication.sasl_exchange import MESSAGE_BYTES_MAX
 from ..descriptor_reserve import RESERVE, ListenerKind
 from ..wire.errors import MalformedError
+from .apis.produce import hurry_if_awaited
 from .authentication import ConnectionLogin
 from .context import PENDING, Buffer, RequestContext, ServerContext
 from .dispatch import PRODUCE, read_request
@@ -221,7 +222,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def _try_start_lone(self, path: LonePath, size: int) -> bool:
         """Start the request that has just been read on the short path, or return False."""
         try:
-            context = path.try_start(self._server.read_buffer, size)
+            context = path.try_start(self._server.read_buffer, size, is_awaited=not self._in_flight)
         except Exception as error:  # noqa: BLE001 - an unexpected error closes this connection only
             self.on_error(error)
             return True
@@ -293,6 +294,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
             if context.route.key == PRODUCE:
                 self._prepare_short_paths(context, request, frame)
             outcome = context.route.handle(request, context)
+            if context.route.key == PRODUCE and context.series is None and not self._in_flight:
+                hurry_if_awaited(request, context)
             if context.usage is not None:
                 context.usage.pause()
         except BaseException:

@@ -91,27 +91,21 @@ class LonePath:
             return False
         return isinstance(request, ProduceRequest) and _has_one_plain_batch(request)
 
-    def try_start(self, received: bytearray, size: int) -> LoneRequest | None:
-        """Append the batch in the first `size` bytes, which begin a frame, or return None having done nothing."""
-        if not received.startswith(self._header_end, _PREFIX.size, size):
-            return None
-        frame_bytes, key_and_version, correlation_id = _PREFIX.unpack_from(received)
-        is_whole_frame = frame_bytes == size - LENGTH_BYTES
-        if not is_whole_frame or frame_bytes > self._frame_bytes_max or key_and_version != self._key_and_version:
-            return None
+    def try_start(self, received: bytearray, size: int, *, is_awaited: bool) -> LoneRequest | None:
+        """Append the batch in the first `size` bytes, which begin a frame, or return None having done nothing.
+
+        `is_awaited` means that the connection has no other request in flight.
+        """
         server = self._server
         access = server.node.access
         now_ms = server.now_ms()
         if access.has_quotas or self._connection.retries.end_ms > now_ms:
             return None
-        try:
-            # The slice is a copy, which the partition may keep.
-            request, _ = self._decode(memoryview(received[LENGTH_BYTES:size]), self._body_position)
-        except MalformedError:
+        decoded = self._try_decode(received, size)
+        if decoded is None:
             return None
 
-        if not _has_one_plain_batch(request):
-            return None
+        correlation_id, request = decoded
         topic = request.topic_data[0]
         data = topic.partition_data[0]
         resolved = server.node.partitions.get_resolved()[topic.name or topic.topic_id]
@@ -133,7 +127,24 @@ class LonePath:
             return None
         if not partition.try_append(data.records, request.acks, server.wall_ms(), lone.on_done, self.client_id):
             return None
+        if is_awaited:
+            partition.hurry_commit()
         lone.expires_ms = now_ms + min(request.timeout_ms, server.settings.produce_wait_ms_max)
         lone.expire = lone.on_expired
         server.metrics.requests[self.route.key] += 1
         return lone
+
+    def _try_decode(self, received: bytearray, size: int) -> tuple[int, ProduceRequest] | None:
+        """Return the correlation id and the request, if the bytes are exactly one lone request with this header."""
+        if not received.startswith(self._header_end, _PREFIX.size, size):
+            return None
+        frame_bytes, key_and_version, correlation_id = _PREFIX.unpack_from(received)
+        is_whole_frame = frame_bytes == size - LENGTH_BYTES
+        if not is_whole_frame or frame_bytes > self._frame_bytes_max or key_and_version != self._key_and_version:
+            return None
+        try:
+            # The slice is a copy, which the partition may keep.
+            request, _ = self._decode(memoryview(received[LENGTH_BYTES:size]), self._body_position)
+        except MalformedError:
+            return None
+        return (correlation_id, request) if _has_one_plain_batch(request) else None

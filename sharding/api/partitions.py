@@ -278,6 +278,10 @@ class ShortPaths(PartitionApi, Protocol):
         """Validate a small batch and `append` it, or return False. `on_done` is then not called."""
         ...
 
+    def hurry_commit(self) -> None:
+        """Commit the batch that was just appended without a long round, because its writer may be waiting for it."""
+        ...
+
     def read_tail(self, offset: int, leader_epoch: int, bytes_max: int) -> FetchResult | None:
         """Check the epoch and `read` to the end, with the same result at both isolation levels, or return None."""
         ...

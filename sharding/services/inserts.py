@@ -244,7 +244,10 @@ class Inserts:
         if content is None:
             return None
         ended: asyncio.Future[AppendResult | Exception] = asyncio.get_running_loop().create_future()
-        return ended if partition.try_append(content, -1, now_ms, partial(_settle, ended), None) else None
+        if not partition.try_append(content, -1, now_ms, partial(_settle, ended), None):
+            return None
+        partition.hurry_commit()
+        return ended
 
     async def _finish_lone(
         self, topic: Topic, index: int, ended: "asyncio.Future[AppendResult | Exception]"

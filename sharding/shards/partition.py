@@ -216,6 +216,11 @@ class Partition:
                 if self._delays is not None and isinstance(error, InvalidTimestampError):
                     self._delays.add_rejected(batch, self._chain.newest, now_ms, client_id)
                 raise
+        if client_id is None or membership is not None:  # Inserts and transactions wait for each commit.
+            self._shard.hurry_commit()
+
+    def hurry_commit(self) -> None:
+        self._shard.hurry_commit()
 
     def try_append(self, content: memoryview, acks: int, now_ms: int, on_done: OnDone, client_id: str | None) -> bool:
         """Implement `ShortPaths`. Each condition stands for a rule of `_admit` or of the Produce handler."""

@@ -616,6 +616,11 @@ class Shard:
             return False
         return self._rounds.hold(self._end_round, len(self._queued), self._bulk_bytes)
 
+    def hurry_commit(self) -> None:
+        """Keep the queue from waiting for a long round, which would limit a writer that waits for each response."""
+        if self._queued and not self._is_urgent and self._rounds is not None:
+            self._is_urgent = self._rounds.is_busy
+
     def _end_round(self) -> None:
         """Propose the queue now, or as soon as the log writer has finished the previous entry."""
         if not self._queued:

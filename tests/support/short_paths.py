@@ -20,8 +20,8 @@ def count_short_paths(monkeypatch):
     for kind, name in METHODS:
         method = getattr(kind, name)
 
-        def counted(*arguments, method=method):
-            result = method(*arguments)
+        def counted(*arguments, method=method, **keywords):
+            result = method(*arguments, **keywords)
             counts[method.__name__, bool(result)] += 1
             return result
 

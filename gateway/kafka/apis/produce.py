@@ -87,6 +87,8 @@ BATCH_WEIGHT = 512
 
 It is also checked after each batch that is compressed or takes the general path.
 """
+WIDE_BATCHES = 5
+"""A producer that sends this many batches in a request gathers records while it waits, so its rate does not suffer."""
 _NO_RECORDS = memoryview(b"")
 
 
@@ -105,6 +107,20 @@ def handle(request: ProduceRequest, context: RequestContext) -> object:
         series.extend(operation.try_append_request, context.time_slice)
         context.server.metrics.requests[context.route.key] += series.joined_count
     return operation.end()
+
+
+def hurry_if_awaited(request: object, context: RequestContext) -> None:
+    """Hurry the commits of a connection's only request, which `handle` has started, unless it has many batches."""
+    if not isinstance(request, ProduceRequest) or request.acks == 0 or len(request.topic_data) >= WIDE_BATCHES:
+        return
+    if sum(len(topic.partition_data) for topic in request.topic_data) >= WIDE_BATCHES:
+        return
+    resolved = context.node.partitions.get_resolved()
+    for topic in request.topic_data:
+        writable = resolved[topic.name or topic.topic_id].writable
+        for data in topic.partition_data:
+            if (partition := writable.get(data.index)) is not None:
+                partition.hurry_commit()
 
 
 def adopt(request: ProduceRequest, name: str, context: RequestContext, started_ns: int) -> Callable[[Exception], None]:

@@ -33,6 +33,7 @@ from sharding.cluster.replicas.membership import Membership
 from sharding.errors import NotLeaderError, PolicyViolationError, TimedOutError
 from sharding.services.inserts import Inserts
 from sharding.services.partitions import PartitionService
+from sharding.shards.shard import Shard
 from sharding.shards.shard_state import Chain
 from sharding.topics.batch_builder import NewRecord
 from store import kernel
@@ -412,6 +413,34 @@ async def test_a_lone_insert_reports_a_commit_that_stalls_or_fails(monkeypatch, 
             (outcome,) = await insert()
         assert type(outcome) is error_type
         assert counts["try_append", True] == short_count + 1
+
+
+@pytest.mark.parametrize(
+    ("depth", "width", "acks", "call_count"),
+    [(1, 1, -1, 3), (1, 4, 1, 12), (1, 5, -1, 0), (3, 1, -1, 0), (1, 1, 0, 0)],
+)
+async def test_only_a_producer_that_may_wait_for_its_response_hurries_the_commit(depth, width, acks, call_count):
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        client, request = Client(make_server(cluster.node(1))), produce_request()
+        request.acks, request.topic_data = acks, request.topic_data * width
+        with patch.object(Shard, "hurry_commit") as hurry:
+            for _ in range(3):
+                for _ in range(depth):
+                    client.send("produce", 10, request)
+                client.flush()
+                await asyncio.sleep(0.1)
+        assert cluster[1].partition("t").high_watermark == 3 * depth * width
+        assert hurry.call_count == call_count
+
+
+async def test_inserts_hurry_their_commit_on_both_paths():
+    with patch.object(Shard, "hurry_commit") as hurry:
+        async with node_cluster(1) as cluster:
+            await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+            for count in (2, 1, 1):
+                await make_inserts(cluster.node(1)).insert(cluster.node(1).topics.get("t"), [NewRecord(b"v")] * count)
+    assert hurry.call_count == 3
 
 
 async def test_lone_requests_stop_at_the_limit_of_requests_in_flight():

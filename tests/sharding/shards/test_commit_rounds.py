@@ -16,7 +16,9 @@ from sharding.shards.commit_rounds import (
     ROUND_S_MAX,
     CommitRounds,
 )
+from store.records.batches import read_header
 from tests.support.node_cluster import node_cluster
+from tests.support.raw_kafka import batch_of
 
 pytestmark = pytest.mark.virtual_time
 
@@ -95,6 +97,23 @@ async def test_only_appends_that_fill_the_loop_share_entries_and_all_keep_their_
         assert sum(shard.applied for shard in shards) - applied_before == entry_count
         for index in range(2):
             assert [int(record.value) for record in cluster[1].records("t", index)] == [*range(index, 200, 2)]
+
+
+@pytest.mark.parametrize(("is_busy", "entry_count"), [(False, 1), (True, 2)])
+async def test_a_waiting_writer_does_not_wait_for_the_long_round_of_a_busy_node(monkeypatch, is_busy, entry_count):
+    monkeypatch.setattr(CommitRounds, "is_busy", is_busy)
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        partition = cluster[1].partition("t")
+        applied_before = partition.shard.applied
+        for number in range(100):
+            content = memoryview(bytearray(batch_of(b"x", timestamp_ms=1)))
+            checked = partition.check_records(content, read_header(content))
+            client_id = None if number == 10 else "producer"
+            partition.append(checked, acks=-1, now_ms=1, on_done=id, client_id=client_id)
+            await asyncio.sleep(0)
+        await partition.shard.drain()
+        assert (partition.shard.applied - applied_before, partition.high_watermark) == (entry_count, 100)
 
 
 async def test_an_idle_node_acknowledges_without_a_delay_and_then_sleeps():
