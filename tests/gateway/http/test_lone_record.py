@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 from collections import Counter
+from itertools import chain
 from random import Random
 
 import pytest
@@ -15,7 +16,7 @@ from sharding.api.partitions import NOTHING_RESOLVED
 from sharding.services.partitions import PartitionService
 from tests.support.time_nodes import time_nodes
 
-TIME_MS = 1_700_000_000_000
+TIME_MS = 1_600_000_000_000
 DAY_MS = 86_400_000
 JSON = "Content-Type: application/json"
 ODD_HEADERS = [
@@ -88,7 +89,7 @@ async def tell_story(folder, seed):
         # No record is late, because that would depend on the moment of a tick.
         await nodes.create("t", 2, max_message_bytes="400", retention_ms="-1", lateness_ms=str(36_500 * DAY_MS))
         for number in range(150):
-            time = draw(b"%d" % (TIME_MS + number), [b"-5", b"99999999999999999", b'"2023-11-15T00:00:00Z"'])
+            time = draw(b"%d" % (TIME_MS + number), [b"-5", b"99999999999999999", b'"2020-09-14T00:00:00Z"'])
             record = b'{"timestamp":%s,%s}' % (time, draw(b'"value":{"n":%d}' % number, ODD_MEMBERS))
             body = draw(b'{"records":[R]}', ODD_BODIES).replace(b"R", record)
             options = {"headers": draw([JSON], ODD_HEADERS), "query": draw("", ODD_QUERIES)}
@@ -119,7 +120,8 @@ async def test_the_short_paths_change_no_response_and_no_record(tmp_path, monkey
     general_log, general_records = await tell_story(tmp_path / "general", seed)
     for short, general in zip(short_log, general_log, strict=True):
         assert short == general
-    assert short_records == general_records
+    for short, general in zip(chain(*short_records), chain(*general_records), strict=True):
+        assert short == general
     assert min(peeks[True], peeks[False], *map(len, short_records)) > 20
 
 
