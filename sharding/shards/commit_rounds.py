@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 QUIET_ITERATIONS: Final = 2
 """A round ends after this many consecutive iterations of the loop without a new batch."""
-ROUND_S_MAX: Final = 0.04
+ROUND_S_MAX: Final = 0.08
 HELD_BATCHES_MAX: Final = 1_024
 LARGE_BATCH_BYTES: Final = 7 << 10
 HELD_BULK_BYTES_MAX: Final = 64 << 10
