@@ -38,11 +38,22 @@ class CommitRounds:
         self._quiet_count = 0
         self._deadline_s = 0.0
         self._busy_until_s = 0.0
+        self._awaited_count = 0
+        # Whether the last large round was filled mostly by writers that do not wait.
+        self._is_crowded = False
 
     @property
     def is_busy(self) -> bool:
         """Whether small batches keep the event loop busy."""
         return asyncio.get_running_loop().time() < self._busy_until_s
+
+    def add_awaited(self) -> bool:
+        """Count a batch whose writer waits for the response, and return whether it should skip the round.
+
+        If only such writers fill the rounds, each round ends once all have sent, and skipping it would only split it.
+        """
+        self._awaited_count += 1
+        return self._is_crowded and self.is_busy
 
     def hold(self, on_end: Callable[[], None], queued_count: int, bulk_bytes: int) -> bool:
         """Return whether a shard's queue waits for the end of the round, in which case `on_end` is called then.
@@ -79,7 +90,9 @@ class CommitRounds:
     def _end(self, now_s: float) -> None:
         if self.batch_count >= BUSY_BATCHES:
             self._busy_until_s = now_s + BUSY_S
+            self._is_crowded = self.batch_count > 2 * self._awaited_count
         self.batch_count = 0
+        self._awaited_count = 0
         held = self._held
         self._held = {}
         for on_end in held:

@@ -618,8 +618,8 @@ class Shard:
 
     def hurry_commit(self) -> None:
         """Keep the queue from waiting for a long round, which would limit a writer that waits for each response."""
-        if self._queued and not self._is_urgent and self._rounds is not None:
-            self._is_urgent = self._rounds.is_busy
+        if self._queued and self._rounds is not None and self._rounds.add_awaited():
+            self._is_urgent = True
 
     def _end_round(self) -> None:
         """Propose the queue now, or as soon as the log writer has finished the previous entry."""

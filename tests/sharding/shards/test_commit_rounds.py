@@ -65,6 +65,16 @@ async def test_a_long_queue_and_large_batches_do_not_wait():
     assert [CommitRounds().hold(list, *queue) for queue in queues] == [True, False, False]
 
 
+@pytest.mark.parametrize(("awaited_count", "may_skip"), [(0, True), (49, True), (50, False), (100, False)])
+async def test_waiting_writers_skip_only_rounds_that_others_fill(awaited_count, may_skip):
+    rounds = CommitRounds()
+    assert not any(rounds.add_awaited() for _ in range(awaited_count))
+    await add_batches(rounds, 100)
+    assert rounds.add_awaited() == may_skip
+    await asyncio.sleep(BUSY_S)
+    assert not rounds.add_awaited()
+
+
 async def test_a_failing_shard_does_not_strand_the_others(caplog):
     rounds = CommitRounds()
     rounds.hold(lambda: 1 / 0, 1, 0)
@@ -101,7 +111,7 @@ async def test_only_appends_that_fill_the_loop_share_entries_and_all_keep_their_
 
 @pytest.mark.parametrize(("is_busy", "entry_count"), [(False, 1), (True, 2)])
 async def test_a_waiting_writer_does_not_wait_for_the_long_round_of_a_busy_node(monkeypatch, is_busy, entry_count):
-    monkeypatch.setattr(CommitRounds, "is_busy", is_busy)
+    monkeypatch.setattr(CommitRounds, "add_awaited", lambda _: is_busy)
     async with node_cluster(1) as cluster:
         await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
         partition = cluster[1].partition("t")
