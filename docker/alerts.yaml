@@ -127,11 +127,11 @@ groups:
           description: Compare it with the node's commit latency and event loop delay.
           manual: docs/operations/troubleshooting.md#queries-or-writes-are-slow
       - alert: TimesplitLittleHeadroom
-        expr: rate(timesplit_loop_delay_seconds_sum[5m]) / rate(timesplit_loop_delay_seconds_count[5m]) > 0.01
+        expr: rate(timesplit_loop_delay_seconds_sum[5m]) / rate(timesplit_loop_delay_seconds_count[5m]) > 0.005
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is near its peak: work waits {{ $value | humanizeDuration }} for its event loop"
+          summary: "{{ $labels.instance }} has little headroom: work waits {{ $value | humanizeDuration }} for its event loop"
           description: Add workers or nodes, or raise the producers' linger.ms. Check that the node gets a whole core.
           manual: docs/operations/capacity.md#headroom
       - alert: TimesplitIndexBehind

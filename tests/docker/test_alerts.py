@@ -92,7 +92,7 @@ FIRING = {
         {'timesplit_kafka_closed_total{reason="a fault of ours"}': "0x175 1x5"},
         {'timesplit_kafka_errors_total{code="UNKNOWN_SERVER_ERROR"}': "3x180"},
     ),
-    "TimesplitLittleHeadroom": (loop_delays(mean_ms=15), loop_delays(mean_ms=5)),
+    "TimesplitLittleHeadroom": (loop_delays(mean_ms=8), loop_delays(mean_ms=3)),
     "TimesplitSlowProduce": (produces(of_1000=900), produces(of_1000=999)),
     "TimesplitIndexBehind": (
         {'timesplit_live_lag_records{topic="t"}': "20000x180"},
