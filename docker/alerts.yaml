@@ -127,7 +127,7 @@ groups:
           description: Compare it with the node's commit latency and event loop delay.
           manual: docs/operations/troubleshooting.md#queries-or-writes-are-slow
       - alert: TimesplitLittleHeadroom
-        expr: rate(timesplit_loop_delay_seconds_sum[5m]) / rate(timesplit_loop_delay_seconds_count[5m]) > 0.005
+        expr: rate(timesplit_loop_wait_duration_seconds_sum[5m]) / rate(timesplit_loop_wait_duration_seconds_count[5m]) > 0.005
         for: 15m
         labels: { severity: warning }
         annotations:

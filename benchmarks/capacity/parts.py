@@ -22,7 +22,7 @@ from .clients import Sample, run_clients
 CLIENTS, STREAM_PARTS = ("java", "librdkafka"), ("dashboards", "hold")
 PEAK = "peak records/s"
 LOCK_STEP_RATE, PRECISION, QUERY_SHARE_MIN, WINDOW_S = 8_000, 1.1, 0.9, 30
-LOOP_DELAY = "timesplit_loop_delay_seconds"
+LOOP_DELAY = "timesplit_loop_wait_duration_seconds"
 INSERT_CONNECTION_COUNTS = 1, 16
 
 

@@ -26,7 +26,10 @@ def produces(*, of_1000: int) -> dict[str, str]:
 
 def loop_delays(*, mean_ms: int) -> dict[str, str]:
     """Return a histogram of the event loop's delay with 1,000 samples a minute."""
-    return {"timesplit_loop_delay_seconds_sum": f"0+{mean_ms}x180", "timesplit_loop_delay_seconds_count": "0+1000x180"}
+    return {
+        "timesplit_loop_wait_duration_seconds_sum": f"0+{mean_ms}x180",
+        "timesplit_loop_wait_duration_seconds_count": "0+1000x180",
+    }
 
 
 def remote_cache(*, hits: int) -> dict[str, str]:

@@ -66,7 +66,9 @@ class LoopProbe:
 
     def collect(self) -> Iterable[MetricSample | HistogramSample]:
         yield HistogramSample(
-            name="loop_delay_seconds", help="Time that ready work waits for the event loop.", durations=self.delays
+            name="loop_wait_duration_seconds",
+            help="Time that ready work waits for the event loop.",
+            durations=self.delays,
         )
         worst_s = self.worst_ms / 1_000
         yield MetricSample(name="loop_delay_max_seconds", help="Longest delay of the event loop.", value=worst_s)
