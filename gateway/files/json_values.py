@@ -50,7 +50,7 @@ def read_json_values(source: Source, options: ReadOptions) -> Iterator[RawValues
         layout, first = detect_layout(head)
         match layout:
             case JsonLayout.LIST | JsonLayout.WRAPPED:
-                yield from _read_elements(text, head, first, is_top_level=layout is JsonLayout.LIST)
+                yield from _read_elements(text, head, first)
             case JsonLayout.SPREAD:
                 yield from _read_multiline_objects(text, head)
             case JsonLayout.LINES:
@@ -73,7 +73,9 @@ def detect_layout(head: bytes) -> tuple[JsonLayout, int]:
         return JsonLayout.LIST, begin + 1
     first_line = head[begin:].split(find_line_end(head), 1)[0]
     if head[begin : begin + 1] == b"{" and (found := _LIST.search(head)) is not None and _is_wrapper(first_line):
-        return JsonLayout.WRAPPED, found.end()
+        is_in_first_object = not JsonScanner().find_object_ends(head[: found.start()])
+        if is_in_first_object:
+            return JsonLayout.WRAPPED, found.end()
     # This is how `jq` and editors format objects. Any other incomplete line is reported as an error in that line.
     is_spread = first_line.rstrip(_BLANK).endswith((b"{", b"[", b","))
     return JsonLayout.SPREAD if is_spread else JsonLayout.LINES, 0
@@ -145,9 +147,11 @@ def _read_multiline_objects(text: Utf8Reader, content: bytes) -> Iterator[RawVal
             raise FileError(f"the value has more than {VALUE_BYTES_MAX} bytes", f"line {line}")
 
 
-def _read_elements(text: Utf8Reader, content: bytes, position: int, *, is_top_level: bool) -> Iterator[RawValues]:
+def _read_elements(text: Utf8Reader, content: bytes, position: int) -> Iterator[RawValues]:
     """Yield the elements of the JSON array whose first element starts at `position`, in batches."""
     line, scanner = 1 + content.count(b"\n", 0, position), JsonScanner(position)
+    enclosing = JsonScanner()
+    enclosing.find_object_ends(content[: position - 1])
     lines: list[int] = []
     contents: list[bytes] = []
     is_first = True
@@ -169,8 +173,9 @@ def _read_elements(text: Utf8Reader, content: bytes, position: int, *, is_top_le
             yield RawValues(lines, contents)
             lines, contents = [], []
         if is_closed:
-            rest = content[position:] + text.read(PIECE_BYTES)
-            if is_top_level and rest.strip(_BLANK):
+            if enclosing.depth:
+                _check_end_of_wrapper(text, content[position:], enclosing.depth, line)
+            elif (content[position:] + text.read(PIECE_BYTES)).strip(_BLANK):
                 raise FileError("there is unexpected content after the end of the array", f"line {line}")
             return
         piece = text.read(PIECE_BYTES)
@@ -180,6 +185,26 @@ def _read_elements(text: Utf8Reader, content: bytes, position: int, *, is_top_le
         content, position = content[position:] + piece, 0
         if len(content) > VALUE_BYTES_MAX:
             raise FileError(f"the value has more than {VALUE_BYTES_MAX} bytes", f"line {line}")
+
+
+def _check_end_of_wrapper(text: Utf8Reader, rest: bytes, depth: int, line: int) -> None:
+    """Raise FileError if anything follows the object that holds the array. `rest` begins `depth` levels inside it."""
+    scanner = JsonScanner()
+    scanner.depth = depth
+    while not (ends := scanner.find_object_ends(rest)):
+        piece = text.read(PIECE_BYTES)
+        if not piece:
+            return
+        rest += piece
+        if len(rest) > VALUE_BYTES_MAX:
+            raise FileError(f"the value has more than {VALUE_BYTES_MAX} bytes", f"line {line}")
+    if (rest[ends[0] :] + text.read(PIECE_BYTES)).strip(_BLANK):
+        line += rest.count(b"\n", 0, ends[0])
+        raise FileError(
+            "more content follows the object whose array 'records' or 'rows' was read as the events. Put all events"
+            " into one JSON array",
+            f"line {line}",
+        )
 
 
 class JsonScanner:

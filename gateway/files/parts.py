@@ -116,8 +116,9 @@ def _split_json(content: bytes, records_max: int, *, has_more: bool) -> FilePart
         end = (ends[-1] if ends else 0) if is_cut else len(content)
         return FilePart(b"", 0, end, end, b"", is_last=not (has_more or content[end:].strip()))
     ends, is_closed = JsonScanner(first).find_element_ends(content)
-    if not is_closed and not has_more:
-        # The array is not closed. The reader reports that error.
+    is_whole_wrapper = shape is JsonLayout.WRAPPED and len(ends) <= records_max
+    if not has_more and (is_whole_wrapper or not is_closed):
+        # The reader reports an array that is not closed, and content after its object.
         return FilePart(content[:first], first, len(content), len(content), b"", is_last=True)
     end = ends[:records_max][-1] if ends else first
     return FilePart(b"[", first, end, end + 1, b"]", is_last=is_closed and len(ends) <= records_max)

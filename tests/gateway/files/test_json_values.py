@@ -50,3 +50,22 @@ def test_each_byte_of_a_long_value_is_scanned_once(
 def test_deep_nesting_is_rejected_before_the_value_ends(content: bytes) -> None:
     with pytest.raises(FileError, match="more than 512 levels"):
         split_values(content)
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b'{"records":[1]}\n{"records":[2]}',
+        b'{\n"order":0,"rows":[]}\n{\n"order":1,"rows":[1]}',
+        b'{\n"report":{"rows":[1]},"text":"%s}"}\n{}' % (b"x" * 3 * PIECE_BYTES),
+    ],
+)
+def test_content_after_an_object_with_rows_is_rejected(content: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "PIECE_BYTES", PIECE_BYTES)
+    with pytest.raises(FileError, match="more content follows"):
+        split_values(content)
+
+
+def test_only_the_first_object_can_wrap_the_rows() -> None:
+    assert split_values(b'{\n"data":{"rows":[1,2]},"cursor":{"at":"}"}}\n') == [b"1", b"2"]
+    assert split_values(b'{\n"id":0}\n{\n"rows":[1]}') == [b'{\n"id":0}', b'{\n"rows":[1]}']

@@ -63,6 +63,11 @@ def test_the_parts_have_the_records_of_the_file(text: str, piece_bytes: int, rec
     assert read_in_parts(content, piece_bytes, records_max) == read_values(content, detect_format(content))
 
 
+def test_a_part_keeps_the_content_after_an_object_with_rows() -> None:
+    with pytest.raises(FileError, match="more content follows"):
+        read_in_parts(b'{"rows":[{"n":1}]}\n{"rows":[{"n":2}]}', 200, 100)
+
+
 def test_a_part_without_a_complete_record_is_rejected() -> None:
     with pytest.raises(FileError, match=r"no record is complete .* 40 bytes"):
         find_first_part(b'time,word\n2026-01-05,"a quote that stays', FileFormat.TABLE, records_max=9, has_more=True)
