@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from raft.errors import PeerUnreachableError
-from sharding.api.partitions import PartitionApi
+from sharding.api.partitions import NOTHING_RESOLVED, PartitionApi
 from sharding.api.topics import Topic
 from sharding.cluster.insert_forwarding import InsertForwarder
 from sharding.errors import (
@@ -50,6 +50,9 @@ class InsertingNode:
             raise NotLeaderError(shard.group.leader_id)
         chain = shard.state.chains[topic.topic_id.bytes, index]
         return Partition(topic, index, shard, chain, TopicPolicy.from_configs(topic.configs), ConfirmedRejections())
+
+    def get_resolved(self):
+        return NOTHING_RESOLVED
 
     def get_leader(self, topic: Topic, index: int) -> tuple[int, int, Sequence[int]]:
         shard = self._node.shards[self._node.catalog.topics[topic.topic_id.bytes].shards[index]]
