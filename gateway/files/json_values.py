@@ -188,16 +188,22 @@ def _read_elements(text: Utf8Reader, content: bytes, position: int) -> Iterator[
 
 
 def _check_end_of_wrapper(text: Utf8Reader, rest: bytes, depth: int, line: int) -> None:
-    """Raise FileError if anything follows the object that holds the array. `rest` begins `depth` levels inside it."""
+    """Raise FileError if further events may follow the array of a wrapper. `rest` begins `depth` levels inside it."""
     scanner = JsonScanner()
     scanner.depth = depth
     while not (ends := scanner.find_object_ends(rest)):
         piece = text.read(PIECE_BYTES)
         if not piece:
+            if b"{" in rest:
+                raise FileError("the object with the array 'records' or 'rows' is not closed", f"line {line}")
             return
         rest += piece
         if len(rest) > VALUE_BYTES_MAX:
             raise FileError(f"the value has more than {VALUE_BYTES_MAX} bytes", f"line {line}")
+    if _LIST.search(rest, 0, ends[0]):
+        raise FileError(
+            "the object has several arrays 'records' or 'rows'. Put all events into one JSON array", f"line {line}"
+        )
     if (rest[ends[0] :] + text.read(PIECE_BYTES)).strip(_BLANK):
         line += rest.count(b"\n", 0, ends[0])
         raise FileError(

@@ -69,3 +69,17 @@ def test_content_after_an_object_with_rows_is_rejected(content: bytes, monkeypat
 def test_only_the_first_object_can_wrap_the_rows() -> None:
     assert split_values(b'{\n"data":{"rows":[1,2]},"cursor":{"at":"}"}}\n') == [b"1", b"2"]
     assert split_values(b'{\n"id":0}\n{\n"rows":[1]}') == [b'{\n"id":0}', b'{\n"rows":[1]}']
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        (b'{"id":0,"rows":[{"n":1}],"no\n{"id":1}\n{"id":2}', "not closed"),
+        (b'{"rows":[{"n":1}]\n{"rows":[{"n":2}]}', "not closed"),
+        (b'{\n"results":[{"rows":[1]},{"rows":[2]}]}', "several arrays"),
+        (b'{\n"meta":{"rows":[9]},"rows":[1]}', "several arrays"),
+    ],
+)
+def test_a_wrapper_that_hides_further_events_is_rejected(content: bytes, cause: str) -> None:
+    with pytest.raises(FileError, match=cause):
+        split_values(content)
