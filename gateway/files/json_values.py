@@ -73,8 +73,9 @@ def detect_layout(head: bytes) -> tuple[JsonLayout, int]:
         return JsonLayout.LIST, begin + 1
     first_line = head[begin:].split(find_line_end(head), 1)[0]
     if head[begin : begin + 1] == b"{" and (found := _LIST.search(head)) is not None and _is_wrapper(first_line):
-        is_in_first_object = not JsonScanner().find_object_ends(head[: found.start()])
-        if is_in_first_object:
+        earlier_ends = JsonScanner().find_object_ends(head[: found.start()])
+        # Only a first line such as {"meta": …} may precede the wrapper. Any other earlier object is an event.
+        if all(end <= begin + len(first_line) for end in earlier_ends):
             return JsonLayout.WRAPPED, found.end()
     # This is how `jq` and editors format objects. Any other incomplete line is reported as an error in that line.
     is_spread = first_line.rstrip(_BLANK).endswith((b"{", b"[", b","))

@@ -141,8 +141,11 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def on_message_complete(self) -> None:
         super().on_message_complete()
-        # The application may already have taken a part of the body.
-        if not self.cycle.more_body and len(self.cycle.body) == self._body_bytes <= WHOLE_BODY_BYTES_MAX:
+        # The scope lives as long as an idle connection, so it must not keep other bodies, such as a login's.
+        if self.cycle.more_body or not self.scope["path"].endswith("/records"):
+            return
+        is_unread = len(self.cycle.body) == self._body_bytes
+        if is_unread and self._body_bytes <= WHOLE_BODY_BYTES_MAX:
             cast("dict[str, object]", self.scope)[WHOLE_BODY] = bytes(self.cycle.body)
 
     def send_400_response(self, msg: str) -> None:

@@ -66,7 +66,8 @@ def test_content_after_an_object_with_rows_is_rejected(content: bytes, monkeypat
         split_values(content)
 
 
-def test_only_the_first_object_can_wrap_the_rows() -> None:
+def test_only_a_line_of_metadata_may_precede_the_object_that_wraps_the_rows() -> None:
+    assert split_values(b'{"meta":{"a":1}}\n{"rows":[1,2]}') == [b"1", b"2"]
     assert split_values(b'{\n"data":{"rows":[1,2]},"cursor":{"at":"}"}}\n') == [b"1", b"2"]
     assert split_values(b'{\n"id":0}\n{\n"rows":[1]}') == [b'{\n"id":0}', b'{\n"rows":[1]}']
 
