@@ -142,7 +142,7 @@ class _Computation:
         # For the kind WINDOW, the reader only notes the times of stragglers, however many there are.
         reader = SourceReader(source, replace(self._query, kind=QueryKind.WINDOW))
         expired_ms = store.get_expired_ms(definition.source_id)
-        lookups = await read_lookup_state(self._node, definition, status.position)
+        lookups = await read_lookup_state(self._node, self._view.name, definition, status.position)
 
         below = None
         if source.topic.is_materialized:

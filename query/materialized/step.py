@@ -122,7 +122,7 @@ class Step:
         closed_ms = get_closed_ms(token) if upstream is None else upstream.complete_before_ms
         node = self._context.node
         sighting = SourceSighting(node.now_ms(), tuple(token.offsets), closed_ms)
-        lookups = await read_lookup_state(node, self._definition, self.position)
+        lookups = await read_lookup_state(node, self._view.name, self._definition, self.position)
         lookups = await limit_to_views(node, lookups, self._context.settled_limit)
         confirmed = self._context.sightings.confirm(sighting, lookups.limit_ms)
         lookups = limit_to_windows(node, lookups, self._definition.source)

@@ -47,10 +47,12 @@ class LookupState(NamedTuple):
         return self.limit_ms > TIMESTAMP_MS_MIN
 
 
-async def read_lookup_state(node: NodeApi, definition: ViewDefinition, position: ViewPosition) -> LookupState:
+async def read_lookup_state(
+    node: NodeApi, view: str, definition: ViewDefinition, position: ViewPosition
+) -> LookupState:
     """Read the state before the tables' snapshots are taken, which then have at least what it says."""
     # A table that is computed from the view itself cannot catch up while the view waits.
-    tables = [table for table in definition.topics[1:] if not _depends_on(node, table, definition)]
+    tables = [table for table in definition.topics[1:] if view not in _list_inputs(node, table)]
     if not tables:
         return LookupState()
     has_mirrored_source = _has_mirrored_source(node, definition, position)
@@ -113,11 +115,6 @@ async def _has_source_events(node: NodeApi, view: str) -> bool:
     stream = await open_stream(node, definition.source)
     result = await stream.events(EventsQuery(columns=["_ts"], limit_count=1))
     return any([len(batch) async for batch in result.batches])
-
-
-def _depends_on(node: NodeApi, table: str, definition: ViewDefinition) -> bool:
-    definitions = node.materialized.list_definitions()
-    return any(definitions.get(name) == definition for name in _list_inputs(node, table))
 
 
 def _has_mirrored_source(node: NodeApi, definition: ViewDefinition, position: ViewPosition) -> bool:

@@ -67,7 +67,7 @@ async def fetch_view_rows(
             row["unmatched_count"] = position.unmatched_count
             if not cause and row["source"]:
                 may_describe = partial(is_allowed, Operation.DESCRIBE)
-                row["waiting_for"] = await _explain_wait(node, definition, status, may_describe)
+                row["waiting_for"] = await _explain_wait(node, name, definition, status, may_describe)
         row["state"] = "blocked" if cause else "running"
         return (
             row | {"error": cause or None, "definition": definition.text}
@@ -81,13 +81,13 @@ async def fetch_view_rows(
 
 
 async def _explain_wait(
-    node: NodeApi, definition: ViewDefinition, status: ViewStatus, may_describe: Callable[[str], bool]
+    node: NodeApi, view: str, definition: ViewDefinition, status: ViewStatus, may_describe: Callable[[str], bool]
 ) -> str:
     def describe(lag: LookupLag, otherwise: str) -> str:
         return lag.message if may_describe(lag.table) and may_describe(lag.cause) else otherwise
 
     try:
-        lookups = await read_lookup_state(node, definition, status.position)
+        lookups = await read_lookup_state(node, view, definition, status.position)
     except ShardingError:
         return "The state of a lookup table is not available, because a materialized view behind it has no leader."
     if lookups.wait is not None:

@@ -81,3 +81,12 @@ async def test_a_view_over_a_gap_is_not_faulty_and_passes_the_gap_on(tmp_path):
         for text in ("FROM w", 'FROM "w.__current"', "SELECT sum(n) FROM w"):
             assert await list_faults(one, text) == [], text
         assert len(await list_faults(one, "SELECT max(high) FROM w")) == 1
+
+
+async def test_a_gap_reaches_a_view_that_reads_the_column_from_the_value(tmp_path):
+    async with view_node(tmp_path) as one:
+        await add_columns(one)
+        await one.define("SELECT began, max((_value->>'high')::INT) AS high, sum(n) AS n FROM v GROUP BY began", "w")
+        await one.catch_up("w")
+        assert await list_faults(one, "SELECT sum(n) FROM w") == []
+        assert len(await list_faults(one, "SELECT max(high) FROM w")) == 1

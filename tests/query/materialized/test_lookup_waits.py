@@ -111,6 +111,20 @@ async def test_a_waiting_view_continues_by_itself_after_all_views_behind_its_tab
         assert (await one.rows(), await list_faults(one, "FROM v")) == ([(5_000, 5)], [])
 
 
+async def test_only_a_member_of_a_cycle_does_not_wait_for_its_table(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.write((100, 1))
+        await one.close_before(1_000)
+        for name in ("v", "twin"):
+            await one.define("SELECT _ts, s, n FROM t", name)
+            await one.catch_up(name)
+        await one.define(RATES.format("v"), "z")
+        for name in ("v", "twin"):
+            await one.define('SELECT t._ts, s, coalesce(z.n, t.n) AS n FROM t LEFT JOIN "z.__latest" z USING (s)', name)
+        assert "'z'" in await read_reason(one, "twin")
+        assert "'z'" not in await read_reason(one, "v")
+
+
 async def test_the_missed_events_of_a_table_reach_the_rows_that_join_it(tmp_path):
     async with view_node(tmp_path) as one:
         await create_rates(one)

@@ -471,7 +471,7 @@ async def confirm_nothing(check, ranges, written):
     return ()
 
 
-async def find_no_lag(node, definition, position):
+async def find_no_lag(node, view, definition, position):
     return LookupState()
 
 
