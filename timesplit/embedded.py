@@ -29,6 +29,7 @@ from starlette.datastructures import QueryParams
 
 from gateway.http.consistency import parse_consistency
 from gateway.http.parameters import (
+    compare_text_numbers,
     parse_aggregate_query,
     parse_events_query,
     parse_latest_query,
@@ -326,7 +327,9 @@ class _Core:
         import pyarrow as pa
 
         async def read() -> pa.Table:
-            result = await (await self.stream(topic)).events(query, consistency=consistency)
+            stream = await self.stream(topic)
+            typed = compare_text_numbers(query, params, self.node.topics.find(topic))
+            result = await stream.events(typed, consistency=consistency)
             table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
             return self._add_metadata(table, add_gap_warnings(self.node, topic, query, result.meta), params)
 
@@ -336,7 +339,9 @@ class _Core:
         self, topic: str, query: AggregateQuery, consistency: Consistency, params: QueryParams
     ) -> "pa.Table":
         async def read() -> "pa.Table":
-            result = await (await self.stream(topic)).aggregate(query, consistency=consistency)
+            stream = await self.stream(topic)
+            typed = compare_text_numbers(query, params, self.node.topics.find(topic))
+            result = await stream.aggregate(typed, consistency=consistency)
             return self._add_metadata(result.table, add_gap_warnings(self.node, topic, query, result.meta), params)
 
         return await self._admit(read, [topic])

@@ -4,8 +4,9 @@ Invalid input raises HttpError 400 with a message that names the parameter and i
 """
 
 import re
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Iterable, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import tzinfo
 from enum import StrEnum
 from functools import lru_cache
@@ -13,6 +14,8 @@ from typing import Final, TypeVar
 
 from starlette.datastructures import QueryParams
 
+from sharding.api.topics import Topic
+from sharding.topics.text_numbers import list_text_numbers
 from store.errors import InvalidQueryError, InvalidTimeError
 from store.model import time_arguments as times
 from store.model.durations import try_parse_months
@@ -32,6 +35,7 @@ _FUNCTION_ALIASES = {"avg": "mean"}
 # The 99th percentile is p99. The 99.9th is p99.9, or p999 as in monitoring tools.
 _PERCENTILE = re.compile(r"p(?:(99)(99?)|(\d{1,2}(?:\.\d{1,9})?))", re.ASCII)
 _FUNCTIONS = (*(function for function in Function if function is not Function.QUANTILE), "median", "p99")
+QueryT = TypeVar("QueryT", EventsQuery, AggregateQuery)
 LIMIT_MAX = 10_000_000
 WAIT_MS_MAX = 60_000
 TEXT_CHARACTERS_MAX = 8_192
@@ -273,14 +277,25 @@ def _try_parse_quantile(word: str) -> float | None:
     return float(f"0.{matched[1]}{matched[2]}" if matched[1] else f"{matched[3]}e-2") or None
 
 
-def parse_conditions(parameters: QueryParams) -> list[Filter]:
+def compare_text_numbers(query: QueryT, parameters: QueryParams, topic: Topic | None) -> QueryT:
+    """Return a parsed query with a filter that compares the topic's numbers in text as numbers."""
+    text_numbers = collect_text_numbers([topic])
+    return replace(query, conditions=parse_conditions(parameters, text_numbers)) if text_numbers else query
+
+
+def collect_text_numbers(topics: Iterable[Topic | None]) -> list[str]:
+    """Return the string attributes that hold numbers in any of these topics."""
+    return [column for topic in topics if topic for column in list_text_numbers(topic.configs, topic.schema)]
+
+
+def parse_conditions(parameters: QueryParams, text_numbers: Sequence[str] = ()) -> list[Filter]:
     """Parse the filter parameters into conditions.
 
     They are `where=origin='JFK' and dep_delay>=60`, `key=AA` (short for `_key='AA'`), and `find=`, which searches for
     text anywhere in the record.
     """
     try:
-        found = parse_where(parameters["where"]) if "where" in parameters else []
+        found = parse_where(parameters["where"], text_numbers) if "where" in parameters else []
     except InvalidQueryError as error:
         raise HttpError(400, str(error)) from error
     if (key := parameters.get("key")) is not None:

@@ -29,7 +29,7 @@ class QueriedStream(Protocol):
 
 
 class WideningStream:
-    """Implements `QueriedStream`. A query never widens its own groups, because it could not group by a double."""
+    """Implements `QueriedStream`."""
 
     def __init__(self, stream: QueriedStream, widener: AttributeWidener) -> None:
         self._stream = stream
@@ -37,13 +37,13 @@ class WideningStream:
 
     async def events(self, query: EventsQuery, *, after: str | None = None, consistency: Consistency) -> EventsResult:
         begin = partial(self._stream.events, query, after=after, consistency=consistency)
-        return await self._widener.run(begin, _close_events, kept_columns=query.newest_by)
+        return await self._widener.run(begin, _close_events)
 
     async def aggregate(
         self, query: AggregateQuery, *, after: str | None = None, consistency: Consistency
     ) -> AggregateResult:
         begin = partial(self._stream.aggregate, query, after=after, consistency=consistency)
-        return await self._widener.run(begin, kept_columns=query.by)
+        return await self._widener.run(begin)
 
     async def wait_for_records(self, as_of: str, wait_s: float) -> bool:
         return await self._stream.wait_for_records(as_of, wait_s)

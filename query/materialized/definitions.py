@@ -4,7 +4,7 @@ import re
 from collections.abc import Collection
 from datetime import UTC
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -32,9 +32,18 @@ from .pins import pin_names
 from .rows import declare_attributes, list_zoneless
 from .statements import DIALECT_COMMENT
 from .step_sql import PATTERN_TABLE, fill_placeholders, format_range_query
+from .text_numbers import find_text_numbers
 from .windows import SourceWindow
 
 _ONLY_DECLARED: Final = "A materialized view needs an attribute for each field."
+
+
+class BuiltView(NamedTuple):
+    """`text_numbers` has the keys of the attributes that the view's setting `schema.text.numbers` must list."""
+
+    definition: ViewDefinition
+    schema: Schema
+    text_numbers: list[str]
 
 
 def choose_dialect(text: str, session: PostgresDialect | None) -> PostgresDialect | None:
@@ -56,7 +65,7 @@ async def build_definition(
     dialect: PostgresDialect | None,
     *,
     keeps_escapes: bool = False,
-) -> tuple[ViewDefinition, Schema]:
+) -> BuiltView:
     """Return a definition without a delay, and its attributes. Raises: InvalidQueryError, ForbiddenError."""
     if (dialect := choose_dialect(text, dialect)) and dialect.is_postgresql and not DIALECT_COMMENT.match(text):
         text = f"/* {DIALECT}=postgresql TimeZone={dialect.list_settings()['TimeZone']} */ {text}"
@@ -124,7 +133,7 @@ async def build_definition(
         dates = find_date_columns(definition, node.materialized.list_definitions())
         times = [name for name in dates if schema.members.get(name) is AttributeType.TIMESTAMP_US]
         definition = replace(definition, date_columns=tuple(times))
-    return definition, schema
+    return BuiltView(definition, schema, find_text_numbers(node.topics, analyzed, source, schema))
 
 
 async def _check_lookups(node: NodeApi, analyzed: AnalyzedStatement, source: Topic) -> None:

@@ -16,7 +16,8 @@ from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import ShardingError
 from sharding.streams.runs.retention import HistoryBounds
-from sharding.topics.configs import parse_topic_schema, schema_configs
+from sharding.topics.configs import TEXT_NUMBERS, parse_topic_schema, schema_configs
+from sharding.topics.text_numbers import mark_text_numbers
 from store.errors import InvalidQueryError, StoreError
 from store.inspection.topic_warnings import TopicWarning
 from store.model.declarations import Declaration
@@ -32,7 +33,7 @@ from ..sql.sources.fields.widening import list_guessed_columns
 from ..sql.syntax.byte_texts import has_conversion
 from ..sql.syntax.quoting import quote_name
 from ..sql.syntax.syntax_tree import fold_name
-from .definitions import build_definition, restore_dialect
+from .definitions import BuiltView, build_definition, restore_dialect
 from .dependents import describe_blocked
 from .lookups import carry_floors
 from .pins import list_pins, pin_names
@@ -67,25 +68,31 @@ def check_windows(node: NodeApi, definition: ViewDefinition) -> None:
 
 
 class Replacement(NamedTuple):
-    """`schema` is the new value of that topic setting, if it changes. `widened` has the new types of columns."""
+    """`schema` is the new value of that topic setting, if it changes. `widened` has the new types of columns.
+
+    `marks` has the change of `schema.text.numbers`, if any.
+    """
 
     view: Topic
     before: ViewDefinition
     after: ViewDefinition
     schema: str
     widened: Mapping[str, AttributeType]
+    marks: Sequence[tuple[str, str | None]]
 
 
 async def plan_replacement(
-    node: NodeApi, sql: SqlService, view: Topic, before: ViewDefinition, defined: tuple[ViewDefinition, Schema]
+    node: NodeApi, sql: SqlService, view: Topic, before: ViewDefinition, built: BuiltView
 ) -> Replacement:
     """Check a replacement without changing anything. Raises: InvalidQueryError, InvalidConfigError."""
-    (after, wanted), stored = defined, view.schema
+    stored = view.schema
     assert stored is not None, "A materialized view always has a schema."
-    after = _make_version(view, before, after)
-    schema = _extend_schema(view.name, stored, wanted, keeps_doubles=_reads_guessed(node, after))
+    after = _make_version(view, before, built.definition)
+    marked = mark_text_numbers(built.text_numbers)[TEXT_NUMBERS] if built.text_numbers else None
+    marks = [] if marked == view.configs.get(TEXT_NUMBERS) else [(TEXT_NUMBERS, marked)]
+    schema = _extend_schema(view.name, stored, built.schema, keeps_doubles=_reads_guessed(node, after))
     if schema.declared() == stored.declared():
-        return Replacement(view, before, after, "", {})
+        return Replacement(view, before, after, "", {}, marks)
     if not await node.topic_admin.supports_format_9():
         raise InvalidQueryError(f"A change of columns needs data format {ZONE_MIN_FORMAT}. Upgrade all nodes first.")
     text = schema_configs(schema)["schema"]
@@ -100,7 +107,7 @@ async def plan_replacement(
     widened = {
         one.name: kinds[one.stored] for one in list_columns(stored) if (one.kind, kinds.get(one.stored)) in _LOSSES
     }
-    await _check_values(sql, replacement := Replacement(view, before, after, text, widened))
+    await _check_values(sql, replacement := Replacement(view, before, after, text, widened, marks))
     return replacement
 
 
@@ -108,7 +115,7 @@ async def apply_replacement(
     node: NodeApi, sql: SqlService, replacement: Replacement, settings: Sequence[tuple[str, str | None]] = ()
 ) -> None:
     """Store the definition together with its schema and settings. Raises: InvalidQueryError, ChangedMeanwhileError."""
-    view, before, after, schema, _ = replacement
+    view, before, after, schema, _, marks = replacement
     store = partial(node.materialized.replace, view.topic_id.bytes)
     with anyio.CancelScope(shield=True):
         if schema and not before.suspension:
@@ -118,7 +125,7 @@ async def apply_replacement(
             after = replace(after, version=after.version + 1)
         try:
             await _check_values(sql, replacement)
-            await store(await _carry_gaps(node, view, before.query, after), schema, settings)
+            await store(await _carry_gaps(node, view, before.query, after), schema, [*settings, *marks])
         except BaseException:
             if schema and not before.suspension:
                 with suppress(ShardingError):  # The version is taken if the replacement was committed after all.
@@ -197,16 +204,18 @@ async def _rebuild_definition(
 ) -> bool:
     """Replace a view by its own text, with the same owner. Return False if that text now means other topics."""
     build = partial(build_definition, node, sql, before.text, requester)
-    after, schema = await build(restore_dialect(before))
-    if has_conversion(after.query.template) and not has_conversion(before.query.template):
+    built = await build(restore_dialect(before))
+    if has_conversion(built.definition.query.template) and not has_conversion(before.query.template):
         # A view of release 0.3 keeps its cast of keys until the user replaces it (docs/decisions/0137).
-        after, schema = await build(restore_dialect(before), keeps_escapes=True)
+        built = await build(restore_dialect(before), keeps_escapes=True)
+    after = built.definition
     if after.topics != before.topics:
         return False
     # Only the user may accept a recreated topic, or the keys that a lookup table has lost.
     lookups = [replace(one, pins=list_pins(after)[one.name]) for one in await carry_floors(node, view, before)]
     after = replace(before, query=after.query, pins=after.pins, lookups=tuple(lookups))
-    await apply_replacement(node, sql, await plan_replacement(node, sql, view, before, (after, schema)))
+    replacement = await plan_replacement(node, sql, view, before, built._replace(definition=after))
+    await apply_replacement(node, sql, replacement)
     return True
 
 

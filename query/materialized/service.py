@@ -25,9 +25,9 @@ from sharding.errors import (
 from sharding.services.lookup_states import LOOKUP_WAIT
 from sharding.topics.configs import apply_config_changes, schema_configs
 from sharding.topics.materialized_rules import check_view_settings, find_limit_error
+from sharding.topics.text_numbers import mark_text_numbers
 from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
-from store.model.schema import Schema
 
 from ..sql.binding.postgres.dialect import PostgresDialect
 from ..sql.binding.table_names import TableResolver
@@ -39,6 +39,7 @@ from .statements import DIALECT_COMMENT, CreateView, DropView, ViewStatement
 
 if TYPE_CHECKING:
     from .declarations import FieldDeclarations
+    from .definitions import BuiltView
 
 log = logging.getLogger(__name__)
 
@@ -112,7 +113,9 @@ class MaterializedViews:
         if self._node.topics.find(name) is None:
             settings = _select_topic_settings(statement)
             check_view_settings(name, {}, settings)
-            definition, schema, fields = await self._define(name, statement, requester, dialect)
+            (definition, schema, text_numbers), fields = await self._define(name, statement, requester, dialect)
+            if text_numbers:
+                settings |= mark_text_numbers(text_numbers)
             request = NewTopic(
                 name=name, partitions=1, configs=schema_configs(schema) | settings, materialized=definition
             )
@@ -151,9 +154,9 @@ class MaterializedViews:
                 f"The materialized view {view.name!r} has another dialect or time zone than this session. To keep its"
                 f" meaning, {f'write {comment[0].strip()} after AS' if comment else 'SET postgres_dialect = duckdb'}."
             )
-        definition, schema, fields = await self._define(view.name, statement, requester, dialect, before)
-        replacement = await plan_replacement(fields.preview, self._sql, view, before, (definition, schema))
-        notices = await fields.list_notices(self._sql, definition)
+        built, fields = await self._define(view.name, statement, requester, dialect, before)
+        replacement = await plan_replacement(fields.preview, self._sql, view, before, built)
+        notices = await fields.list_notices(self._sql, built.definition)
         after = (
             apply_config_changes(view.configs, changes) if changes and await admin.supports_format_9() else view.configs
         )
@@ -177,7 +180,7 @@ class MaterializedViews:
         requester: Requester | None,
         dialect: PostgresDialect | None,
         before: ViewDefinition | None = None,
-    ) -> tuple[ViewDefinition, Schema, FieldDeclarations]:
+    ) -> tuple[BuiltView, FieldDeclarations]:
         """Check a statement, and change nothing."""
         from .declarations import FieldDeclarations
         from .definitions import build_definition  # imports Arrow
@@ -191,14 +194,16 @@ class MaterializedViews:
         with reject_deep_statements():
             await (fields := FieldDeclarations(self._node, requester)).plan(self._sql, name, statement.query, dialect)
             sql = self._sql.with_catalog(fields.preview)
-            definition, schema = await build_definition(fields.preview, sql, statement.query, requester, dialect)
-        definition = replace(definition, delay_ms=delay_ms, waits_for_mirrors=waits, has_first_query=has_format_10)
+            built = await build_definition(fields.preview, sql, statement.query, requester, dialect)
+        definition = replace(
+            built.definition, delay_ms=delay_ms, waits_for_mirrors=waits, has_first_query=has_format_10
+        )
         check_windows(fields.preview, definition)
         views = {**self._node.materialized.list_definitions(), name: definition}
         ids = [topic.topic_id.bytes if topic else b"new" for topic in map(self._node.topics.find, views)]
         if error := find_limit_error(dict(zip(ids, views.values(), strict=True))):
             raise error
-        return definition, schema, fields
+        return built._replace(definition=definition), fields
 
     async def _drop(self, name: str, statement: DropView, requester: Requester | None) -> list[TopicWarning]:
         self._authorize(requester, name, Operation.DELETE)

@@ -10,6 +10,7 @@ import numpy as np
 from ..errors import InvalidQueryError
 from ..limits.nonblocking import reserve_memory
 from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array
+from ..model.double_keys import decode_doubles, encode_doubles
 from ..model.events import TimeRange
 from ..model.queries import Function, Measure
 from ..model.schema import AttributeType
@@ -107,10 +108,11 @@ class GroupTable:
     def list_by_columns(self) -> list[Column]:
         """Return the value of each `by` column for every group."""
         keys, columns = self._index.keys[: len(self)], list[Column]()
-        for i, name in enumerate(self.grouping.by):
+        for i, (name, kind) in enumerate(self.grouping.by.items()):
             is_null = keys[:, 1 + 2 * i] == 0
+            values = decode_doubles(keys[:, 2 + 2 * i]) if kind is AttributeType.DOUBLE else keys[:, 2 + 2 * i]
             strings = self._strings[name].strings if name in self._strings else None
-            columns.append(Column(keys[:, 2 + 2 * i], is_null if is_null.any() else None, strings))
+            columns.append(Column(values, is_null if is_null.any() else None, strings))
         return columns
 
     def fold(
@@ -188,6 +190,8 @@ class GroupTable:
         self, name: str, blocks: Sequence[Block], masks: Sequence[BoolArray | None], span: TimeRange
     ) -> tuple[list[Column], list[Int32Array] | None]:
         columns = get_columns(blocks, name)
+        if self.grouping.by[name] is AttributeType.DOUBLE:
+            return [Column(encode_doubles(column.values), column.is_null) for column in columns], None
 
         def find_codes(number: int) -> Int32Array:
             column, rows = columns[number], select_rows(blocks[number], masks[number], span)

@@ -13,6 +13,7 @@ from ..errors import QueryTooLargeError
 from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.dictionaries import sort_codes
+from ..model.double_keys import encode_doubles
 from ..model.queries import Fill, Function, Measure
 from ..model.schema import SUMMABLE, AttributeType
 from ..model.segment_sums import Rows
@@ -182,7 +183,9 @@ def _rank_series(by: Sequence[Column], group_count: int) -> tuple[Int64Array, in
 
 
 def _rank_column(column: Column) -> tuple[Int64Array, int]:
-    values, strings = column.values.astype(np.int64, copy=False), column.dictionary
+    is_double = column.values.dtype.kind == "f"
+    values = encode_doubles(column.values) if is_double else column.values.astype(np.int64, copy=False)
+    strings = column.dictionary
     if strings is not None:
         used = sort_codes(strings, np.flatnonzero(np.bincount(values)))
         positions = np.zeros(len(strings), np.int64)

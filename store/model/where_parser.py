@@ -4,12 +4,13 @@ Keywords are recognized by their position, so an attribute may be called `or` or
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Final, cast
 
 from ..errors import InvalidQueryError
 from .grammar import COMPARISON, LEVELS, SIGN, TEXT, Parser, compile_tokens
 from .identifiers import QUOTED, unquote_name
+from .numeric_comparisons import NUMERIC, NUMERIC_OPERATORS
 from .queries import AnyOf, Condition, Constant, Filter
 
 CONDITIONS_MAX: Final = 32
@@ -21,14 +22,26 @@ _NUMBER: Final = re.compile(r"[+-]?(?:\d{1,40}|(?:\d++\.?+\d*+|\.\d++)(?:[eE][+-
 _OPERATOR: Final = re.compile(r"\s*+(?:[<>=!]|(?:not\s++)?in\s*+\(|is\s++(?:not\s++)?null)", re.IGNORECASE)
 _KEYWORD_VALUES: Final = {"true": True, "false": False, "null": None}
 _OPPOSITES: Final = {"=": "!=", "!=": "=", "<": ">=", ">=": "<", ">": "<=", "<=": ">", "in": "not in", "not in": "in"}
+_OPPOSITES.update({operator: NUMERIC + _OPPOSITES[sign] for operator, sign in NUMERIC_OPERATORS.items()})
 
 _Term = list[Filter] | Constant
 """Filters that must all hold, a value, or the name on the left of a comparison."""
 
 
-def parse_where(text: str) -> list[Filter]:
-    """Parse a filter such as `symbol in ('A', 'B') and (qty > 5 or price < 1)`. Raises InvalidQueryError."""
-    return cast("list[Filter]", _WhereParser(text).parse())
+class _Digits(str):
+    """A number without quotes, as it was written."""
+
+    __slots__ = ()
+
+
+def parse_where(text: str, text_numbers: Container[str] = ()) -> list[Filter]:
+    """Parse a filter such as `symbol in ('A', 'B') and (qty > 5 or price < 1)`. Raises InvalidQueryError.
+
+    `text_numbers` has the string attributes that hold numbers.
+    """
+    parser = _WhereParser(text)
+    parser.text_numbers = text_numbers
+    return cast("list[Filter]", parser.parse())
 
 
 def has_extended_syntax(text: str) -> bool:
@@ -42,6 +55,8 @@ class _WhereParser(Parser[_Term]):
     depth_max = PARENTHESES_MAX
     prefix_signs = ()
     is_extended = False
+    text_numbers: Container[str] = ()
+    _attribute = ""
     _condition_count = _condition_start = _value_count = 0
 
     def _accept_negation(self) -> bool:
@@ -60,7 +75,8 @@ class _WhereParser(Parser[_Term]):
         word = self._peek().word if self._next.word == "not" else self._next.word
         self.is_extended |= word in {"is", "between"}
         if LEVELS.get(word) == COMPARISON:
-            return unquote_name(name)
+            self._attribute = unquote_name(name)
+            return self._attribute
         advice = "Check the operator's spelling, and put a name that contains spaces in double quotes."
         if word in {")", "and", "or"} or self._next.start == len(self._text):
             advice = f"To test a boolean, write {name} = true."
@@ -85,14 +101,19 @@ class _WhereParser(Parser[_Term]):
             return text[1:-1].replace("''", "'")
         if word in _KEYWORD_VALUES:
             return _KEYWORD_VALUES[word]
+        if self._attribute in self.text_numbers:
+            return _Digits(text)
         return int(text) if text.lstrip("+-").isdecimal() else float(text)
 
     def _build(self, operator: str, *operands: _Term) -> list[Filter]:
         if isinstance(name := operands[0], str):
             values = cast("tuple[Constant, ...]", operands[1:]) or (None,)
             if operator == "between":
-                return [Condition(name, ">=", values[0]), Condition(name, "<=", values[-1])]
-            return [Condition(name, operator.replace("is null", "="), values if operator == "in" else values[0])]
+                conditions = [Condition(name, ">=", values[0]), Condition(name, "<=", values[-1])]
+            else:
+                sign = operator.replace("is null", "=")
+                conditions = [Condition(name, sign, values if operator == "in" else values[0])]
+            return [_compare_as_numbers(one) if name in self.text_numbers else one for one in conditions]
         parts = cast("list[list[Filter]]", [*operands])
         if operator == "not":
             return _negate(parts[0])
@@ -102,6 +123,20 @@ class _WhereParser(Parser[_Term]):
 
     def _make_error(self, cause: str) -> InvalidQueryError:
         return InvalidQueryError(f"where: {cause}")
+
+
+def _compare_as_numbers(condition: Condition) -> Filter:
+    """Rewrite a condition on numbers in text. An equality with a quoted value stays textual, and can use an index."""
+    name, sign, given = condition.attribute, condition.operator, condition.value
+    if sign not in {"=", "!=", "in"}:
+        return Condition(name, NUMERIC + sign, str(given)) if isinstance(given, str) else condition
+    values = given if isinstance(given, tuple) else (given,)
+    numbers = tuple(str(value) for value in values if isinstance(value, _Digits))
+    others = tuple(value for value in values if not isinstance(value, _Digits))
+    if not numbers:
+        return condition
+    numeric = Condition(name, NUMERIC + ("not in" if sign == "!=" else "in"), numbers)
+    return AnyOf([[numeric], [Condition(name, "in", others)]]) if others else numeric
 
 
 def _negate(filters: Sequence[Filter]) -> list[Filter]:

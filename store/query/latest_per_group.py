@@ -23,6 +23,7 @@ from ..aggregation.result_columns import measure_names
 from ..errors import QueryTooLargeError
 from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.blocks import Block, Column, Int32Array, Int64Array
+from ..model.double_keys import encode_doubles
 from ..model.events import ALL_TIME, TIMESTAMP_MS_MIN, TimeRange
 from ..model.newest_rows import BLOCK, NO_EVENT, ROW, TIME_MS, LatestEvents, NewestRowFinder
 from ..model.queries import AggregateQuery, Complete, Condition, Fill, Filter, Function, iter_conditions
@@ -133,7 +134,7 @@ class LatestSearch:
         columns = [Column(block.partitions) if name == PARTITION else block.columns[name] for name in self._by]
         if len(columns) > 1:
             self._selector.charge(KEY_WORK * len(block))
-        keys, layout = _pack_keys(columns, len(block))
+        keys, layout = _pack_keys([*map(_to_integers, columns)], len(block))
         rows = self._get_finder(columns, layout).find(block.timestamps, keys, mask, start, end)
         if not len(rows):
             return
@@ -339,6 +340,10 @@ def _filter_strings(conditions: Conditions, name: str, keys: Sequence[str | None
     column = Column(codes, is_null, [key for key in keys if key is not None])
     (mask,) = conditions.masks([Block(zeros, zeros.astype(np.int32), zeros, {name: column})], ALL_TIME)
     return list(keys) if mask is None else [keys[row] for row in np.flatnonzero(mask).tolist()]
+
+
+def _to_integers(column: Column) -> Column:
+    return Column(encode_doubles(column.values), column.is_null) if column.values.dtype.kind == "f" else column
 
 
 def _pack_keys(columns: Sequence[Column], row_count: int) -> tuple[Column, Hashable | None]:

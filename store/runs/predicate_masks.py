@@ -6,6 +6,7 @@ constants of the same type. A predicate on strings becomes a comparison of codes
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from decimal import Decimal
 from enum import IntEnum
 from functools import partial
 from itertools import accumulate, compress
@@ -15,10 +16,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .. import kernel
+from ..errors import InvalidQueryError
 from ..limits.nonblocking import before_long_work
 from ..model.blocks import Block, BoolArray, Column, Int64Array
 from ..model.byte_spans import Spans
 from ..model.dictionaries import expand_strings, find_members, try_as_table
+from ..model.numeric_comparisons import NUMERIC_OPERATORS, try_parse_decimal
 from ..model.schema import AttributeType
 from .predicates import CONTAINS, IN, IS_NULL, NOT_IN, ORDERINGS, Disjunction, Predicate, Term, is_string_lookup
 
@@ -264,6 +267,8 @@ class _StringBinder:
 
 
 def _find_matches(predicate: Predicate, strings: Sequence[str], start: int, end: int) -> list[int]:
+    if predicate.operator in NUMERIC_OPERATORS:
+        return _find_numbers(predicate, strings, start, end)
     if predicate.operator == CONTAINS:
         found, text = list[int](), str(predicate.values[0]).encode("utf-8", "surrogateescape")
         for first in range(start, end, COPIED_ENTRIES):
@@ -274,6 +279,22 @@ def _find_matches(predicate: Predicate, strings: Sequence[str], start: int, end:
         return found
     matches = map(ORDERINGS[predicate.operator], strings[start:end], [predicate.values[0]] * (end - start))
     return list(compress(range(start, end), matches))
+
+
+def _find_numbers(predicate: Predicate, strings: Sequence[str], start: int, end: int) -> list[int]:
+    """Compare strings as numbers. Raises InvalidQueryError for an ordering of a string that is not a number."""
+    sign = NUMERIC_OPERATORS[predicate.operator]
+    constants = [Decimal(str(value)) for value in predicate.values]
+    numbers = [try_parse_decimal(text) for text in strings[start:end]]
+    if sign not in ORDERINGS:
+        members = set(constants)
+        return [code for code, number in enumerate(numbers, start) if (number in members) == (sign == IN)]
+    if any(number is None for number in numbers):
+        raise InvalidQueryError(
+            f"The attribute {predicate.name} holds numbers in text, but some of its values are not numbers, so their"
+            " order is unknown. Use SQL, with TRY_CAST for the order of numbers or CAST to VARCHAR for that of text."
+        )
+    return [code for code, number in enumerate(numbers, start) if ORDERINGS[sign](number, constants[0])]
 
 
 def fill_masks_in_python(

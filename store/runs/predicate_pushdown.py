@@ -1,8 +1,9 @@
 """Predicate pushdown: query conditions, validated against the schema and then used to filter blocks and prune runs.
 
 A null matches only `= null`, and a non-null value matches `!= null`. Any other comparison with a null is false, as in
-SQL's WHERE. Strings compare by code point. A number given as a string is parsed as the attribute's type, for APIs whose
-parameters are all strings. A number that is compared with a timestamp is in the unit of that column.
+SQL's WHERE. Strings compare by code point, except in `store.model.numeric_comparisons`. A number given as a string is
+parsed as the attribute's type, for APIs whose parameters are all strings. A number that is compared with a timestamp is
+in the unit of that column.
 """
 
 import math
@@ -13,6 +14,7 @@ from ..errors import InvalidQueryError
 from ..model.blocks import Block, BoolArray, Column
 from ..model.events import TimeRange
 from ..model.fields import TimeUnit
+from ..model.numeric_comparisons import NUMERIC_OPERATORS, try_parse_decimal
 from ..model.queries import FILTER_DEPTH_MAX, AnyOf, Condition, Filter
 from ..model.schema import JSON_ADVICE, AttributeType, Schema
 from ..model.sources import Source, get_lateness
@@ -160,11 +162,8 @@ def validate_group_by(by: Sequence[str], schema: Schema | None) -> None:
     for name in by:
         if column_type(name, schema) is AttributeType.JSON:
             raise InvalidQueryError(f"Cannot group by {name}, which is a json attribute. {JSON_ADVICE}")
-        if column_type(name, schema) is AttributeType.DOUBLE or name in {"_ts", "_offset"}:
-            raise InvalidQueryError(
-                f"Cannot group by {name}. Group by a string, boolean, long or timestamp attribute, or by _key or"
-                " _partition."
-            )
+        if name in {"_ts", "_offset"}:
+            raise InvalidQueryError(f"Cannot group by {name}. Group by an attribute, or by _key or _partition.")
 
 
 def _compile_filter(one: Filter, schema: Schema | None, depth: int) -> Sequence[Term]:
@@ -182,6 +181,8 @@ def _compile_condition(condition: Condition, schema: Schema | None) -> Sequence[
     name, sign, given = condition.attribute, condition.operator, condition.value
     if name == TEXT:
         raise InvalidQueryError(f"{TEXT} cannot be used with `or` or `in`. Search for one text with `find`.")
+    if sign in NUMERIC_OPERATORS:
+        return _compile_numeric(condition, schema)
     is_substring = sign == CONTAINS and isinstance(given, str) and 0 < len(given) <= SUBSTRING_LENGTH_MAX
     if is_substring and (kind := column_type(name, schema)).is_text:
         return [Predicate(name, kind, CONTAINS, [str(given)])]
@@ -204,6 +205,21 @@ def _compile_condition(condition: Condition, schema: Schema | None) -> Sequence[
     if len(values) < len(constants):
         alternatives.append([Predicate(name, kind, IS_NULL)])
     return alternatives[0] if len(alternatives) == 1 else join_alternatives(alternatives)
+
+
+def _compile_numeric(condition: Condition, schema: Schema | None) -> Sequence[Term]:
+    name, given = condition.attribute, condition.value
+    kind = column_type(name, schema)
+    if not kind.is_text:  # Another topic of the same query may have the attribute as a number.
+        return _compile_condition(Condition(name, NUMERIC_OPERATORS[condition.operator], given), schema)
+    texts = [str(constant) for constant in (given if isinstance(given, tuple) else (given,))]
+    for text in texts:
+        if try_parse_decimal(text) is None:
+            raise InvalidQueryError(
+                f"Cannot compare {name}, which holds numbers in text, with {text!r}. For the order of text, use SQL"
+                " with a cast to VARCHAR."
+            )
+    return [Predicate(name, kind, condition.operator, texts)]
 
 
 def _convert(name: str, kind: AttributeType, sign: str, value: Value) -> Value:

@@ -5,6 +5,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from ..model.numeric_comparisons import NUMERIC_OPERATORS
 from ..model.schema import AttributeType
 from ..model.summaries import AttributeSummary, Summary, Value
 
@@ -27,7 +28,8 @@ class Predicate(NamedTuple):
     """A test of one column. A null passes only IS_NULL.
 
     An ordering and CONTAINS have one value. IN and NOT_IN have any number of distinct values in ascending order, so
-    they also express `=`, `!=` and `!= null`. Every value fits the column's type, and none is NaN.
+    they also express `=`, `!=` and `!= null`. Every value fits the column's type, and none is NaN. The values
+    of the NUMERIC_OPERATORS are the texts of numbers, in any order.
     """
 
     name: str
@@ -44,7 +46,7 @@ class Predicate(NamedTuple):
             return known.count < event_count
         if known.count == 0:
             return False
-        if known.min is None or known.max is None or sign == CONTAINS:
+        if known.min is None or known.max is None or sign == CONTAINS or sign in NUMERIC_OPERATORS:
             return True
         if sign == IN:
             at = bisect_left(values, known.min)

@@ -27,6 +27,7 @@ from ..consistency import parse_consistency
 from ..metrics import HttpMetrics
 from ..parameters import (
     NAMES_MAX,
+    collect_text_numbers,
     parse_complete,
     parse_conditions,
     parse_limit,
@@ -85,6 +86,7 @@ class CepQueryEndpoint:
     ) -> None:
         self._history = history
         self._widener = AttributeWidener(node)
+        self._node = node
         self._access = node.access
         self._admission = admission
         self._settings = settings
@@ -126,9 +128,10 @@ class CepQueryEndpoint:
                 501, "NOT_IMPLEMENTED", "Pattern and window queries are not available on this node."
             )
         span = {name: str(time) for name, time in (("from", body.begin), ("to", body.end)) if time is not None}
+        filters = QueryParams({} if body.where is None else {"where": body.where})
         selection = EventSelection(
             span=parse_time_range(QueryParams(span), self._now_ms()),
-            conditions=[] if body.where is None else parse_conditions(QueryParams({"where": body.where})),
+            conditions=parse_conditions(filters, collect_text_numbers(map(self._node.topics.find, topics))),
             complete=complete,
             limit_count=limit,
         )
@@ -137,7 +140,7 @@ class CepQueryEndpoint:
 
         async def respond() -> Response:
             begin = partial(history.query, topics, query, selection, by=by, name=body.name, consistency=consistency)
-            result = await self._widener.run(begin, lambda narrow: narrow.batches.aclose(), kept_columns=by)
+            result = await self._widener.run(begin, lambda narrow: narrow.batches.aclose())
             rows = Rows(schema=result.schema, batches=result.batches, meta=result.meta, is_strict=is_strict)
             return await start_response(request, form, rows, self._in_thread, resources)
 

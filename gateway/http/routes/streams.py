@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 import anyio
 import anyio.to_thread
 import msgspec
+from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
@@ -38,6 +39,8 @@ from ..parameters import (
     SEAL_NAMES,
     SPAN_NAMES,
     SPLITS_NAMES,
+    QueryT,
+    compare_text_numbers,
     parse_after_and_wait,
     parse_aggregate_query,
     parse_events_query,
@@ -97,7 +100,7 @@ class StreamEndpoints:
     async def events(self, request: Request) -> Response:
         """Read the events in a time range."""
         stream = WideningStream(await self._stream(request), self._widener)
-        query = parse_events_query(request.query_params, self._now_ms())
+        query = self._parse_query(request, parse_events_query)
         consistency = parse_consistency(request.query_params)
         if is_following(request.query_params):
             return await self._follow_responder.respond(request, make_event_feed(request, stream, query, consistency))
@@ -140,7 +143,7 @@ class StreamEndpoints:
     async def aggregate(self, request: Request) -> Response:
         """Aggregate events by time window and group."""
         stream = WideningStream(await self._stream(request), self._widener)
-        query = parse_aggregate_query(request.query_params, self._now_ms())
+        query = self._parse_query(request, parse_aggregate_query)
         consistency = parse_consistency(request.query_params)
         if is_following(request.query_params):
             return await self._follow_responder.respond(request, make_window_feed(request, stream, query, consistency))
@@ -173,7 +176,7 @@ class StreamEndpoints:
     async def latest(self, request: Request) -> Response:
         """Get the newest event for each key or attribute value."""
         stream = WideningStream(await self._stream(request), self._widener)
-        query = parse_latest_query(request.query_params, self._now_ms())
+        query = self._parse_query(request, parse_latest_query)
         consistency = parse_consistency(request.query_params)
 
         async def run_query() -> Rows:
@@ -273,6 +276,10 @@ class StreamEndpoints:
 
     async def _stream(self, request: Request, *, is_status_only: bool = False) -> StreamApi:
         return await open_stream(self._node, request.path_params["topic"], is_status_only=is_status_only)
+
+    def _parse_query(self, request: Request, parse: Callable[[QueryParams, int], QueryT]) -> QueryT:
+        query = parse(request.query_params, self._now_ms())
+        return compare_text_numbers(query, request.query_params, self._node.topics.find(request.path_params["topic"]))
 
     async def _respond(
         self, request: Request, default: ResultFormat, run_query: Callable[[], Awaitable[Rows]]

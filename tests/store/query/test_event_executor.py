@@ -408,7 +408,9 @@ def test_arrival_order_without_a_limit_is_bounded(world, monkeypatch):
     assert found["_offset"].to_pylist() == list(range(300))
 
 
-@pytest.mark.parametrize("by", [["symbol"], ["_key"], ["_partition"], ["is_buy", "symbol"], ["qty"]])
+@pytest.mark.parametrize(
+    "by", [["symbol"], ["_key"], ["_partition"], ["is_buy", "symbol"], ["qty"], ["price"], ["price", "is_buy"]]
+)
 def test_the_newest_event_of_each_group_equals_brute_force(world, by):
     span = random_span(world, np.random.default_rng(len(by[0])))
     complete = Complete.WATERMARK if by == ["_key"] else Complete.NOW
@@ -431,7 +433,7 @@ def test_the_newest_event_of_each_group_equals_brute_force(world, by):
 
 def test_too_many_groups_are_rejected_before_the_result_starts(world, monkeypatch):
     monkeypatch.setattr("store.aggregation.group_table.GROUPS_MAX", 100)
-    for by, error in ((["qty", "at"], QueryTooLargeError), (["price"], InvalidQueryError)):
+    for by, error in ((["qty", "at"], QueryTooLargeError), (["_offset"], InvalidQueryError)):
         with pytest.raises(error):
             EventsStream(world.scan_plan(), EventsQuery(newest_by=by, order=Order.TIME_DESCENDING))
 
@@ -563,7 +565,9 @@ def test_windows_are_aligned_and_equal_brute_force_from_nodes_and_from_scans(wor
     assert (reading.counts.windows > 0) == (node_events == 0)
 
 
-@pytest.mark.parametrize("by", [["symbol"], ["is_buy", "_partition"], ["_key"], ["qty"], ["symbol", "is_buy", "_key"]])
+@pytest.mark.parametrize(
+    "by", [["symbol"], ["is_buy", "_partition"], ["_key"], ["qty"], ["symbol", "is_buy", "_key"], ["price"]]
+)
 @pytest.mark.parametrize("every_ms", [None, 900])
 def test_groups_equal_brute_force(world, by, every_ms):
     span = random_span(world, np.random.default_rng(len(by)))
@@ -825,7 +829,6 @@ def test_no_events_give_one_row_without_groups_and_none_with(world):
         AggregateQuery(every_ms=7 * 3_600_000, zone=UTC),
         AggregateQuery(every_ms=3_600_000, zone=UTC, origin_ms=5),
         AggregateQuery(measures=[Measure(Function.COUNT), Measure(Function.COUNT)]),
-        AggregateQuery(by=["price"]),
         AggregateQuery(by=["_ts"]),
         AggregateQuery(by=["nothing"]),
     ],

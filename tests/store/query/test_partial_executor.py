@@ -24,6 +24,7 @@ QUERIES = [
     AggregateQuery(measures=MEASURES),
     AggregateQuery(measures=SUMMARIZED, complete=Complete.WATERMARK),
     AggregateQuery(measures=MEASURES, by=["symbol", "is_buy"], every_ms=2000, fill=Fill.PREVIOUS),
+    AggregateQuery(measures=SUMMARIZED, by=["price"]),
     AggregateQuery(measures=SUMMARIZED, by=["_key"], conditions=[Condition("qty", ">", 0)]),
     AggregateQuery(measures=SUMMARIZED, every_ms=70, fill=Fill.ZERO, complete=Complete.WATERMARK),
 ]
