@@ -70,10 +70,13 @@ class _StrictBatches(AsyncGenerator["pa.RecordBatch", None]):
 
     async def asend(self, value: None) -> pa.RecordBatch:
         try:
-            return await self._result.batches.asend(value)
+            batch = await self._result.batches.asend(value)
         except StopAsyncIteration:
             check_warnings(self._result.list_late_warnings())
             raise
+        # The client may stop before the end, so a batch that a warning may concern is never handed out.
+        check_warnings(self._result.list_late_warnings())
+        return batch
 
     async def athrow(self, *error: Any) -> pa.RecordBatch:  # noqa: ANN401 - as a generator has it
         return await self._result.batches.athrow(*error)

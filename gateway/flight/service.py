@@ -17,6 +17,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
+from query.batched_result import UnsentWarnings
 from raft.tasks import TaskSet, start_task
 from sharding.access.interfaces import WILDCARD, Operation, QuotaKey, Requester, ResourceType
 from sharding.api.admission import QueryTicket, get_ticket
@@ -269,17 +270,20 @@ async def _encode_result(result: FlightResult) -> AsyncGenerator[bytes]:
     The schema is held back until the first batch is ready, so that an early error is the entire response.
     """
     schema_data = encode_schema_message(result.schema)
+    unsent = UnsentWarnings(result.list_late_warnings)
     async with aclosing(result.batches) as batches:
         async for batch in batches:
             if schema_data:
                 yield schema_data
                 schema_data = b""
+            if warnings := unsent.take():
+                yield encode_warnings_message(warnings, result.schema)
             messages = encode_batch_messages(batch, result.schema)
             while (data := await anyio.to_thread.run_sync(next, messages, None)) is not None:
                 yield data
         if schema_data:
             yield schema_data
-    if warnings := result.list_late_warnings():
+    if warnings := unsent.take():
         yield encode_warnings_message(warnings, result.schema)
 
 

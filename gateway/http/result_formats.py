@@ -18,6 +18,7 @@ import orjson
 from starlette.requests import Request
 from typing_extensions import Buffer
 
+from query.batched_result import UnsentWarnings
 from sharding.api.consistency import Freshness
 from sharding.api.streams import ResultMetadata
 from store.inspection.fix_commands import topics_command
@@ -161,7 +162,7 @@ class Rows:
 
     `cursor` returns the position after the last row that `batches` has yielded, or None if there are no more rows.
     With `is_usually_small`, the response waits for further small batches, so that it may be sent in one piece.
-    `list_late_warnings` returns the warnings about the later batches, once `batches` is exhausted.
+    `list_late_warnings` returns the warnings about the later batches that `batches` has yielded.
     """
 
     schema: "pa.Schema"
@@ -229,24 +230,31 @@ async def _encode_json(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:
 async def _encode_arrow(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:
     """Encode a result as an Arrow IPC stream. That only copies memory, so only large batches use a thread.
 
-    Late warnings are the custom metadata of a last, empty batch.
+    Late warnings are the custom metadata of an empty batch, which precedes the rows that they may concern.
     """
     import pyarrow as pa
 
     sink = _ChunkSink()
+    unsent = UnsentWarnings(rows.list_late_warnings)
     with pa.ipc.new_stream(sink, rows.schema.with_metadata(table_metadata(rows.meta))) as writer:
 
         def write_batch(batch: "pa.RecordBatch") -> bytes:
             writer.write_batch(batch)
             return sink.take()
 
-        async for batch in rows.batches:
-            yield write_batch(batch) if batch.nbytes <= COPIED_BYTES_MAX else await encoder(partial(write_batch, batch))
-        if warnings := rows.list_late_warnings():
+        def write_warnings() -> None:
+            warnings = unsent.take()
+            if not warnings:
+                return
             columns = [pa.nulls(0, field.type) for field in rows.schema]
             empty = pa.RecordBatch.from_arrays(columns, schema=rows.schema)
             metadata = pa.KeyValueMetadata({METADATA_KEY.encode(): msgspec.json.encode(warnings)})
             writer.write_batch(empty, custom_metadata=metadata)
+
+        async for batch in rows.batches:
+            write_warnings()
+            yield write_batch(batch) if batch.nbytes <= COPIED_BYTES_MAX else await encoder(partial(write_batch, batch))
+        write_warnings()
     yield sink.take()
 
 

@@ -7,7 +7,8 @@ aborts the connection, so a client that sees the end of the body has the complet
 that error, in a last line or in a frame (`response_frames.py`). The query is cancelled if the client disconnects or
 reads nothing for too long.
 
-Warnings that arise after the status end the body in JSON and Arrow, and follow it in a frame in every format.
+Warnings that arise after the status end the body in JSON, and precede their rows in Arrow. In every format, they also
+follow the body in a frame.
 """
 
 import asyncio

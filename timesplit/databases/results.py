@@ -56,7 +56,7 @@ class _Warning(msgspec.Struct):
 
 
 def read_arrow_result(content: bytes) -> "pa.Table":
-    """Read an Arrow response, and add the late warnings of its last batch to those in the schema's metadata."""
+    """Read an Arrow response, and add the late warnings of its empty batches to those in the schema's metadata."""
     import pyarrow as pa
 
     key = METADATA_KEY.encode()

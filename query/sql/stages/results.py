@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -22,6 +22,7 @@ from ...patterns.service import merge_freshness
 from ..binding.statement import is_description
 from ..engine.executor import BatchChunk, StatementExecutor, read_chunk
 from ..sources.escaping_views import list_escape_advice
+from ..sources.fields.resolver import FieldResolver
 from ..sources.latest_tables import check_writer_schemas
 from .request import StatementRequest
 from .resolution import ResolvedStatement
@@ -110,24 +111,58 @@ def _build_result(
     meta = merge_metadata(request.node, snapshots, pushed_count, warnings)
 
     check_access = partial(request.check_access, sources.topics)
-    late_warnings: list[TopicWarning] = []
-
-    async def find_late_warnings() -> None:
-        # The fields of the later rows had not been decoded when `meta` was built.
-        if resolved.fields is None or started.query.first.is_last:
-            return
-        finish = partial(resolved.fields.finish_start, started.warnings, is_complete=True)
-        final_warnings = await anyio.to_thread.run_sync(finish)
-        check_access()  # A warning may quote a record.
-        late_warnings.extend(omit_reported(final_warnings, warnings))
-
+    late = None if resolved.fields is None else _LateWarnings(resolved.fields, started.warnings, warnings, check_access)
     return BatchedResult(
         schema=started.query.schema,
-        batches=ResultStream(started.query, request.executor, check_access, find_late_warnings),
+        batches=ResultStream(started.query, request.executor, check_access, None if late is None else late.update),
         meta=meta,
         check_access=check_access,
-        list_late_warnings=late_warnings.copy,
+        list_late_warnings=tuple if late is None else late.get,
     )
+
+
+class _LateWarnings:
+    """The warnings about the fields of the rows that had not been decoded when a result's metadata was built.
+
+    Each kind of warning appears with the first chunk that it may concern, and gets its final count with the last chunk.
+    """
+
+    def __init__(
+        self,
+        fields: FieldResolver,
+        from_store: Sequence[TopicWarning],
+        early: Sequence[TopicWarning],
+        check_access: Callable[[], None],
+    ) -> None:
+        """`early` has the warnings of the metadata, and `from_store` those that do not come from `fields`."""
+        self._fields = fields
+        self._from_store = from_store
+        self._early = early
+        self._check_access = check_access
+        self._findings: Hashable = None
+        self._warnings: Sequence[TopicWarning] = ()
+
+    def get(self) -> Sequence[TopicWarning]:
+        return self._warnings
+
+    async def update(self, chunk: BatchChunk) -> None:
+        if chunk.is_last:
+            finish = partial(self._fields.finish_start, self._from_store, is_complete=True)
+            warnings = omit_reported(await anyio.to_thread.run_sync(finish), self._early)
+        else:
+            findings = self._fields.describe_findings()
+            if findings == self._findings:
+                return
+            self._findings = findings
+            found = await anyio.to_thread.run_sync(self._fields.list_warnings, self._from_store)
+            known = {_get_kind(warning) for warning in (*self._early, *self._warnings)}
+            warnings = [*self._warnings, *(warning for warning in found if _get_kind(warning) not in known)]
+        self._check_access()  # A warning may quote a record.
+        self._warnings = warnings
+
+
+def _get_kind(warning: TopicWarning) -> Hashable:
+    return warning.topic, warning.problem, tuple(warning.columns), warning.affects_result
 
 
 def merge_metadata(
@@ -164,14 +199,14 @@ class ResultStream(AsyncGenerator["pa.RecordBatch", None]):
         started: StartedQuery,
         executor: StatementExecutor,
         check_access: Callable[[], None],
-        on_end: Callable[[], Awaitable[None]] | None = None,
+        on_chunk: Callable[[BatchChunk], Awaitable[None]] | None = None,
     ) -> None:
         """`check_access` runs before each batch, because access can be revoked while the result is being read.
 
-        `on_end` runs after the last batch. A result of several chunks still has its snapshots then.
+        `on_chunk` gets each chunk after the first one before its batches are yielded, while the snapshots are held.
         """
         executor.ticket.check()
-        self._rows = _stream_batches(started, executor, check_access, on_end)
+        self._rows = _stream_batches(started, executor, check_access, on_chunk)
         self._executor = executor
         if started.first.is_last:
             executor.close()
@@ -201,7 +236,7 @@ async def _stream_batches(
     started: StartedQuery,
     executor: StatementExecutor,
     check_access: Callable[[], None],
-    on_end: Callable[[], Awaitable[None]] | None,
+    on_chunk: Callable[[BatchChunk], Awaitable[None]] | None,
 ) -> AsyncGenerator[pa.RecordBatch]:
     import pyarrow as pa
 
@@ -213,9 +248,9 @@ async def _stream_batches(
                 is_named = batch.schema == started.schema
                 yield batch if is_named else pa.RecordBatch.from_arrays(batch.columns, schema=started.schema)
             if chunk.is_last:
-                if on_end is not None:
-                    await on_end()
                 return
             chunk = await executor.run(lambda _: read_chunk(started.reader))
+            if on_chunk is not None:
+                await on_chunk(chunk)
     finally:
         executor.close()

@@ -115,6 +115,8 @@ class RecordDecoder:
         self.topic: Final = topic
         self.reads_lines = reads_lines(topic.configs)
         self.faults: Final[FaultCounts] = {}
+        self.uncounted_faults: Final[FaultCounts] = {}
+        """The first sighting of each fault in scans that are counted only after their end."""
         self.fidelities: Final = defaultdict[FieldPath, Fidelity](Fidelity)
         self.is_enveloped: Final[dict[str, bool]] = {}
         """Whether the first record that gave a field a value has Connect's envelope."""
@@ -297,6 +299,20 @@ class RecordDecoder:
             one.total += verdicts[0].record_count
             if one.count > self.faults.get(key, FaultCount()).count:
                 self.faults[key] = one
+
+    def note_faults(self, verdicts: Sequence[Verdict]) -> None:
+        """Remember the faults of some records that a scan may have counted before."""
+        for verdict in verdicts:
+            self.is_enveloped.update({**verdict.is_enveloped, **self.is_enveloped})
+            for key, (count, example) in verdict.faults.items():
+                sighting = FaultCount(
+                    count, verdict.record_count, example.partition, example.record.offset, record=example
+                )
+                self.uncounted_faults.setdefault(key, sighting)
+
+    def collect_faults(self) -> FaultCounts:
+        """Return all faults that are known so far, as a copy that running scans do not extend."""
+        return self.uncounted_faults | self.faults
 
     def _count_misfits(self, batch: pa.RecordBatch, field: Field) -> int:
         return sum(int(one.sum()) for one in self.decode(batch, {"field": field}).is_mistyped.values())

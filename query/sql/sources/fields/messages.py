@@ -206,7 +206,7 @@ def iter_fault_warnings(
     """Yield a warning for each fault, unless a `reported` one about whole values already counts as many records."""
     counts = {one.problem: one.count for one in reported if one.topic == decoder.topic.name and one.attribute is None}
     schema, topic = add_attributes(None, fields), decoder.topic.name
-    for key, found in decoder.faults.items():
+    for key, found in decoder.collect_faults().items():
         (fault, name), command = split_key(key), None
         problem, state = REPORTS[fault]
         if found.record is None or (name not in fields if name else found.count <= counts.get(problem, 0)):

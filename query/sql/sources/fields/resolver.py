@@ -1,6 +1,6 @@
 """Resolves the undeclared fields of one statement, and gives its tables their columns."""
 
-from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Hashable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -149,13 +149,26 @@ class FieldResolver:
                     search.decoder.faults.clear()  # The check of types has counted other records.
                     for source in sources:
                         source.count_faults()
-                warnings += iter_fault_warnings(search.decoder, fields, reported)
-                warnings += iter_spelling_warnings(search, self._list_used_names(topic))
-                changes = find_evolution_warnings(topic, add_attributes(None, fields), search.decoder.load_roots())
-                warnings += [one.warning for one in changes]
+                warnings += self._iter_record_warnings(topic, reported)
                 counts = [one.decoded_count if is_complete else one.count for one in sources]
                 if max(search.searched_count, sum(counts)) >= SLOW_RECORDS_MIN:
                     warnings.append(warn_slow(search.decoder, fields))
+        return warnings
+
+    def describe_findings(self) -> Hashable:
+        """Return a value that changes when the scans find a reason for another kind of warning. It is quick."""
+        findings: list[Hashable] = []
+        for search in self._searches.values():
+            decoder = search.decoder
+            rounded = [fidelity.rounded is not None for fidelity in [*decoder.fidelities.values()]]
+            findings.append((frozenset(decoder.collect_faults()), decoder.writer_count, *rounded))
+        return tuple(findings)
+
+    def list_warnings(self, reported: Collection[TopicWarning]) -> list[TopicWarning]:
+        """Return the warnings about the records that have been decoded so far, without reading others. Blocks."""
+        warnings = [*self._iter_name_warnings()]
+        for topic in filter(self._list_topic_fields, self._searches):
+            warnings += self._iter_record_warnings(topic, reported)
         return warnings
 
     def describe_used(self) -> list[TopicWarning]:
@@ -297,6 +310,13 @@ class FieldResolver:
     def _iter_name_warnings(self) -> Iterator[TopicWarning]:
         for topic, search in self._searches.items():
             yield from filter(None, (warn_type(search, one) for one in self._list_used_names(topic)))
+
+    def _iter_record_warnings(self, topic: str, reported: Collection[TopicWarning]) -> Iterator[TopicWarning]:
+        search, fields = self._searches[topic], self._list_topic_fields(topic)
+        yield from iter_fault_warnings(search.decoder, fields, reported)
+        yield from iter_spelling_warnings(search, self._list_used_names(topic))
+        changes = find_evolution_warnings(topic, add_attributes(None, fields), search.decoder.load_roots())
+        yield from (change.warning for change in changes)
 
     def _find_unknown(self, message: str) -> Reference | None:
         """Return the reference without a field that an error of DuckDB is about, if any."""

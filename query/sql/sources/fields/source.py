@@ -86,7 +86,9 @@ class _FieldScan(Extension):
         for misfit in reading.misfits:
             message = describe_misfit(decoder, self.fields[misfit.name], misfit)
             raise MisfitError(message, can_widen=misfit.wider is not None)
-        if not self.is_merged:
+        if self.is_merged:
+            decoder.note_faults(reading.verdicts)
+        else:
             decoder.count_faults(reading.verdicts, self._counts)
             self._source.decoded_count += reading.verdicts[0].record_count
         return reading
