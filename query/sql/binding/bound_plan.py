@@ -93,9 +93,14 @@ def build_probe(tree: Json, marks: Mapping[int, str], casts: Mapping[int, str], 
 
 
 def read_marked_types(plan: Json) -> dict[str, str]:
-    """Return the type of each marked expression by its mark."""
+    """Return the name of the type of each marked expression by its mark."""
+    return {mark: get_text(kind, "id") for mark, kind in read_marked_type_trees(plan).items()}
+
+
+def read_marked_type_trees(plan: Json) -> dict[str, Json]:
+    """Return the type of each marked expression by its mark, with the types of its elements and members."""
     return {
-        get_text(get_node(mark, "value"), "value"): get_text(get_node(node, "return_type"), "id")
+        get_text(get_node(mark, "value"), "value"): get_node(node, "return_type")
         for node in walk(plan)
         for check in get_nodes(node, "case_checks")
         for mark in get_nodes(get_node(check, "when_expr"), "children")

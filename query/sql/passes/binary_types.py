@@ -48,10 +48,11 @@ def get_cast_target(expression: Json) -> str:
 
 
 def is_cast_to_texts(expression: Json) -> bool:
-    """Return whether an expression is a cast to a list or a struct whose elements are all text."""
+    """Return whether a cast writes as text any bytes that are inside its operand."""
     names = {get_text(one, "type_name").lower() for one in walk(get_node(expression, "type_expr"))}
-    element_names = names - {"", "array", "list", "struct"}
-    return {_CAST_TYPES.get(name) for name in element_names} == {TEXT}
+    targets = {_CAST_TYPES.get(name) for name in names}
+    keeps_bytes = BLOB in targets or not names.isdisjoint(("json", "uuid", "bit"))
+    return names - {""} == {"json"} or (TEXT in targets and not keeps_bytes)
 
 
 def list_choices(expression: Json) -> list[Json]:
@@ -85,6 +86,15 @@ class BinaryTypes:
         """Return whether an expression may be a BLOB that is computed from a key, a value or a header."""
         if self.find(value) not in {BLOB, UNKNOWN}:
             return False
+        return self._reads_record_bytes(value)
+
+    def may_contain_record_bytes(self, value: Json) -> bool:
+        """Return whether an expression may be a list, a struct or a map with bytes of a key, a value or a header."""
+        if value["class"] in {"CONSTANT", "PARAMETER", "STAR"} or self.find(value) in {BLOB, TEXT, LITERAL, NULL}:
+            return False
+        return self._reads_record_bytes(value)
+
+    def _reads_record_bytes(self, value: Json) -> bool:
         inputs = self._draft.binding.list_inputs(value)
         return any(one.stored is None or one.stored.stored in RECORD_COLUMNS for one in inputs)
 

@@ -16,7 +16,7 @@ from store.query.planner import ScanPlan
 
 from ..binding.binder import bind_names
 from ..binding.bindings import Binding, Column
-from ..binding.bound_plan import build_probe, create_empty_table, fetch_plan, mark_expressions, read_marked_types
+from ..binding.bound_plan import build_probe, create_empty_table, fetch_plan, mark_expressions, read_marked_type_trees
 from ..binding.parameter_types import ParameterType
 from ..binding.postgres.dialect import PostgresDialect
 from ..binding.result_schema import Label, table_schema, view_schema
@@ -29,7 +29,7 @@ from ..sources.fields.resolver import FieldResolver
 from ..sources.match_recognize_table import PlannedMatch
 from ..syntax.constant_times import StatementInputs
 from ..syntax.quoting import quote_name
-from ..syntax.syntax_tree import Json
+from ..syntax.syntax_tree import Json, get_text
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -143,10 +143,20 @@ class Draft:
 
         `casts` converts some operands for the operators that use them, and `tables` replaces the tables' types.
         """
+        trees = self.find_type_trees(expressions, casts, tables)
+        return {number: get_text(kind, "id") for number, kind in trees.items()}
+
+    def find_type_trees(
+        self,
+        expressions: Iterable[Json],
+        casts: Mapping[int, str] | None = None,
+        tables: Mapping[str, pa.Schema] | None = None,
+    ) -> dict[int, Json]:
+        """Do as `find_types` does, but return each type with those of its elements and members."""
         operands = [one for one in expressions if one["class"] not in {"CONSTANT", "PARAMETER"}]
         if not (marks := mark_expressions(self.binding, operands)):
             return {}
-        types = read_marked_types(self.fetch_plan(marks, casts, tables))
+        types = read_marked_type_trees(self.fetch_plan(marks, casts, tables))
         return {number: types[mark] for number, mark in marks.items() if mark in types}
 
     def fetch_plan(

@@ -43,8 +43,7 @@ def read_header_members(draft: Draft) -> bool:
     # The binder knows a receiver only by its name.
     if is_changed := sum(map(make_receiver_an_argument, draft.binding.expressions)) > 0:
         draft.current_binding = None
-    reads = [one for one in map(list_member_operands, draft.binding.expressions) if len(one) == 2]
-    reads = [(one, path) for one, path in reads if not re.match(_NO_MEMBER, get_string(path) or "name")]
+    reads = _list_member_reads(draft)
     values = {id(one): _find_value(one, draft) for one, _ in reads}
     lists = {id(one) for one in values.values() if any(each.stored for each in draft.binding.list_origins(one))}
     types = draft.find_types(one for one in values.values() if one and id(one) not in lists)
@@ -53,6 +52,18 @@ def read_header_members(draft: Draft) -> bool:
         if id(values[id(document)]) in lists:
             wrap(document, partial(_make_object, path=path, draft=draft))
     return is_changed or bool(lists)
+
+
+def list_header_documents(draft: Draft) -> list[Json]:
+    """Return the uses of a record's list of headers from which a member is read."""
+    values = [_find_value(document, draft) for document, _ in _list_member_reads(draft)]
+    return [value for value in values if value and any(origin.stored for origin in draft.binding.list_origins(value))]
+
+
+def _list_member_reads(draft: Draft) -> list[tuple[Json, Json]]:
+    """Return the document and the path of each expression that may read a member."""
+    reads = [one for one in map(list_member_operands, draft.binding.expressions) if len(one) == 2]
+    return [(one, path) for one, path in reads if not re.match(_NO_MEMBER, get_string(path) or "name")]
 
 
 def _find_value(document: Json, draft: Draft) -> Json:

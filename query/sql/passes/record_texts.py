@@ -6,6 +6,7 @@ converted instead, so that the store's filters and probes see a plain key.
 """
 
 from collections.abc import Sequence
+from functools import cached_property, partial
 from typing import Final
 
 from ..binding.bindings import Column, Join, Relation
@@ -29,6 +30,7 @@ from ..syntax.expressions import (
     replace_node,
     wrap,
 )
+from ..syntax.nested_byte_texts import has_nested_bytes, make_nested_texts
 from ..syntax.syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text
 from .binary_types import (
     BLOB,
@@ -44,6 +46,7 @@ from .binary_types import (
     list_choices,
 )
 from .draft import Draft
+from .header_members import list_header_documents
 from .modifier_nesting import make_subquery, select_all
 from .text_parts import list_text_parts
 
@@ -61,9 +64,12 @@ _TEXT_OR_LIST_FUNCTIONS: Final = frozenset(("concat", "contains"))
 _CONTAINER_FUNCTIONS: Final = frozenset(("array_agg", "array_value", "list", "list_value", "row", "struct_pack"))
 _SERIALIZING_FUNCTIONS: Final = frozenset({
     "array_to_json", "array_to_string", "json_array", "json_group_array", "json_group_object", "json_object",
-    "json_quote", "row_to_json", "to_json",
+    "json_quote", "list_string_agg", "row_to_json", "to_json",
 })  # fmt: skip
 """They write their arguments as text, including the elements of lists and structs."""
+_FORMATTING_FUNCTIONS: Final = frozenset(("concat_ws", "format", "group_concat", "listagg", "printf", "string_agg"))
+"""The text functions that also accept a list or a struct, which they cast to text."""
+_AGGREGATING_FUNCTIONS: Final = frozenset(("aggregate", "array_aggr", "array_aggregate", "list_aggr", "list_aggregate"))
 _SEARCHING_FUNCTIONS: Final = _LIKE_OPERATORS | {
     "^@", "~~~", "array_contains", "array_has", "array_position", "contains", "ends_with", "instr", "list_contains",
     "list_has", "list_position", "position", "prefix", "replace", "split", "split_part", "starts_with", "str_split",
@@ -112,6 +118,9 @@ class _Conversions:
         """The operands whose type only DuckDB knows."""
         self._probe_casts: dict[int, str] = {}
         """The casts with which DuckDB can bind the statement before it is changed."""
+        self._type_trees: dict[int, Json] = {}
+        self._containers: dict[int, Json] = {}
+        """The lists, structs and maps with bytes that become text, by their ids."""
         self._casts: list[Json] = []
         self._blobs: list[Json] = []
         self._texts: list[Json] = []
@@ -122,13 +131,14 @@ class _Conversions:
     def collect(self) -> None:
         for changes in (self._casts, self._blobs, self._texts, self._literals, self._subqueries, self._joins):
             changes.clear()
+        self._containers.clear()
         for node in self._draft.binding.expressions:
             if node["class"] == "CAST":
                 self._visit_cast(node)
             elif self._reads_bytes:
                 self._visit_use(node)
         decoded_ids = {id(one) for one in self._casts if get_cast_target(one) == TEXT}
-        decoded_ids.update(map(id, self._blobs))
+        decoded_ids.update(map(id, self._blobs), self._containers)
         if decoded_ids:
             for node in self._draft.binding.expressions:
                 self._visit_search(node, decoded_ids)
@@ -136,7 +146,8 @@ class _Conversions:
             self._joins += [(query, join) for join in query.joins if self._needs_condition(join, query)]
 
     def fetch_types(self) -> None:
-        self._types.add(self._draft.find_types(self.untyped, self._probe_casts))
+        self._type_trees = self._draft.find_type_trees(self.untyped, self._probe_casts)
+        self._types.add({number: get_text(kind, "id") for number, kind in self._type_trees.items()})
 
     def apply(self) -> bool:
         for query, join in self._joins:
@@ -146,6 +157,8 @@ class _Conversions:
             replace_node(node, make(get_node(node, "child")))
         for node in self._blobs:
             wrap(node, make_text)
+        for number, node in self._containers.items():
+            wrap(node, partial(make_nested_texts, kind=self._type_trees[number]))
         for node in self._texts:
             wrap(node, make_bytes)
         for node, text in self._literals:
@@ -153,7 +166,16 @@ class _Conversions:
         for subquery in self._subqueries:
             rows = make_subquery(get_node(subquery, "node")) | {"alias": _COMPARED, "column_name_alias": [_COMPARED]}
             subquery["node"] = select_all(rows) | {"select_list": [make_bytes(make_reference(_COMPARED))]}
-        return any((self._joins, self._casts, self._blobs, self._texts, self._literals, self._subqueries))
+        changes = (
+            self._joins,
+            self._casts,
+            self._blobs,
+            self._containers,
+            self._texts,
+            self._literals,
+            self._subqueries,
+        )
+        return any(changes)
 
     def _find_type(self, operand: Json) -> str:
         kind = self._types.find(operand)
@@ -185,6 +207,8 @@ class _Conversions:
             for argument in get_arguments(node):
                 self._convert_to_text(argument)
                 self._convert_elements(argument)
+        elif name in _AGGREGATING_FUNCTIONS:
+            self._visit_list_aggregate(get_arguments(node))
         elif name == "||":
             self._visit_concatenation(get_arguments(node))
         elif node.get("subquery_type") == "ANY":
@@ -201,8 +225,15 @@ class _Conversions:
     def _visit_text_function(self, name: str, arguments: Sequence[Json]) -> None:
         for argument in arguments:
             self._convert_to_text(argument)
+            if name in _FORMATTING_FUNCTIONS:
+                self._convert_elements(argument)
         if name in _TEXT_FUNCTIONS and arguments:
             self._probe_casts[id(arguments[0])] = TEXT
+
+    def _visit_list_aggregate(self, arguments: Sequence[Json]) -> None:
+        aggregate = read_text(arguments[1], self._draft.inputs) if len(arguments) > 1 else None
+        if fold_name(aggregate or "") in _FORMATTING_FUNCTIONS:
+            self._convert_elements(arguments[0])
 
     def _visit_nullif(self, arguments: Sequence[Json]) -> None:
         """Convert the second argument, because the first is also the result."""
@@ -301,8 +332,12 @@ class _Conversions:
             self._probe_casts[id(operand)] = TEXT
 
     def _convert_elements(self, container: Json) -> None:
-        """Convert the bytes from which a call builds a list or a struct that is about to become text."""
+        """Convert the bytes in a list, a struct or a map that is about to become text.
+
+        If a call builds it right here, its arguments are converted, which needs no plan.
+        """
         if get_function(container) not in _CONTAINER_FUNCTIONS:
+            self._convert_container(container)
             return
         elements = get_arguments(container)
         if container.get("distinct"):  # DuckDB allows DISTINCT only with an order by the arguments.
@@ -311,6 +346,20 @@ class _Conversions:
         for element in elements:
             self._convert_to_text(element)
             self._convert_elements(element)
+
+    def _convert_container(self, container: Json) -> None:
+        if not (self._reads_bytes and self._types.may_contain_record_bytes(container)):
+            return
+        if any(container is document for document in self._header_documents):
+            return  # `read_header_members` decodes these.
+        if id(container) not in self._type_trees:
+            self.untyped.append(container)
+        elif has_nested_bytes(self._type_trees[id(container)]):
+            self._containers[id(container)] = container
+
+    @cached_property
+    def _header_documents(self) -> list[Json]:
+        return list_header_documents(self._draft)
 
     def _convert_to_bytes(self, operand: Json) -> None:
         if not self._may_need_bytes(operand):

@@ -19,6 +19,7 @@ _BYTES: Final = r"""(?:(?:\w+\.|"[^"]+"\.)?\b_(?:key|value)\b|_headers\[[^]]*\]\
 _CHOSEN: Final = rf"""(?:"?(?:min|max|first|last|any_value)"?)?\(?{_BYTES}(?: ORDER BY [^()]*)?\)?"""
 _CAST: Final = re.compile(
     rf"""CAST\({_CHOSEN} AS "?(?:VARCHAR|TEXT|STRING)"""
+    rf"""|\b(?:CAST|to_json|array_to_string)"?\("?(?:list|array_agg)"?\((?:DISTINCT )?{_BYTES}"""
     rf"""|{_BYTES} \|\| '|'\)? \|\| {_BYTES}"""
     rf"""|\b(?:concat|concat_ws|format|printf|string_agg)"?\((?:[^()]*, )?{_BYTES}[,)]""",
     re.IGNORECASE,

@@ -123,6 +123,38 @@ async def test_a_key_in_a_list_a_struct_or_json_becomes_utf8(tmp_path):
         assert await select(node, text) == [("[Köln]", ["Köln".encode()])]
 
 
+async def test_a_key_in_a_container_that_is_built_elsewhere_becomes_utf8(tmp_path):
+    containers = """(SELECT n, [_key] AS ids, {'n': n, 'Id s': [_key]} AS nested, MAP {n: _key} AS by_number,
+        (n, _key) AS pair, array_value(_key) AS fixed FROM k) AS d"""
+    statements = [
+        f"SELECT n, (ids::TEXT[])[1] FROM {containers}",
+        f"SELECT n, (fixed::TEXT[1])[1] FROM {containers}",
+        f"SELECT n, array_to_string(ids, ',') FROM {containers}",
+        f"SELECT n, list_aggregate(ids, 'string_agg', ',') FROM {containers}",
+        f"SELECT min(n), ids::JSON->>0 FROM {containers} GROUP BY ids",
+        f"SELECT n, to_json(nested)->'Id s'->>0 FROM {containers}",
+        f"SELECT n, (by_number::MAP(BIGINT, TEXT))[n] FROM {containers}",
+        f"SELECT n, (pair::STRUCT(n BIGINT, id TEXT)).id FROM {containers}",
+        "SELECT n, ((list(_key) OVER (PARTITION BY n))::TEXT[])[1] FROM k",
+        "SELECT n, array_to_string(list_sort(list(_key)), ',') FROM k GROUP BY n",
+        "SELECT n, (max(_key, 1)::TEXT[])[1] FROM k GROUP BY n",
+        "SELECT n, to_json(d)->>'_key' FROM (SELECT n, _key FROM k) AS d",
+        "SELECT n, to_json(_headers)->>'$[0].value' FROM k",
+    ]
+    expected = [(n, to_text(key)) for n, key in enumerate(KEYS)]
+    async with keyed_node(tmp_path) as node:
+        for text in statements:
+            assert await select(node, text) == expected, text
+        text = "SELECT n, (ids::text[])[1] FROM (SELECT n, array_agg(_key) AS ids FROM k GROUP BY n) AS d"
+        assert await select(node, text, dialect=POSTGRESQL) == expected
+        nulls = "SELECT [NULL, {'id': _key}, {'id': NULL}] AS ids FROM k WHERE _key = 'Köln'"
+        assert await select(node, f"SELECT to_json(ids)::TEXT FROM ({nulls})") == [
+            ('[null,{"id":"Köln"},{"id":null}]',)
+        ]
+        other_bytes = "SELECT [unhex('C3B6')] AS ids, _key FROM k WHERE n = 0"
+        assert await select(node, f"SELECT ids::TEXT[] FROM ({other_bytes})") == [(["\\xC3\\xB6"],)]
+
+
 @pytest.mark.parametrize("dialect", sampled([POSTGRESQL, None], quick_count=1))
 async def test_a_key_is_compared_with_the_bytes_of_a_column(tmp_path, dialect):
     async with keyed_node(tmp_path) as node:
@@ -229,6 +261,8 @@ async def test_a_view_converts_keys_and_one_of_release_0_3_keeps_its_cast_until_
         "joined": "SELECT _ts, '' || _key AS id FROM t",
         "grouped": "SELECT time_bucket(INTERVAL 1 second, _ts) AS began, _key::TEXT AS id FROM t GROUP BY ALL",
         "last": "SELECT time_bucket(INTERVAL 1 second, _ts) AS began, last(_key)::TEXT AS id FROM t GROUP BY ALL",
+        "listed": "SELECT time_bucket(INTERVAL 1 second, _ts) AS began, array_to_string(list(_key)[:1], ',') AS id"
+        " FROM t GROUP BY ALL",
     }
     advice = [("unchecked", 0)]
     async with view_node(tmp_path) as node:
