@@ -11,6 +11,8 @@ from ..strict_mode import parse_strict
 
 PARAMETER_TYPES_HEADER: Final = "parameter-types"
 ADBC_AGENT: Final = "ADBC Flight SQL Driver"
+JAVA_AGENT: Final = "grpc-java"
+JDBC_AGENT: Final = "JDBC Flight SQL Driver"
 ARROW_JAVA_18_3_AGENT: Final = "grpc-java-netty/1.71.0"
 """The whole user agent of the JDBC driver 18.3.0. Earlier drivers have another gRPC, and later ones add their name."""
 
@@ -36,12 +38,16 @@ class ClientProfile:
 
     `starts_early`: GetFlightInfo starts a query, so that the announced schema has its warnings. ADBC returns only that
     schema, and not the one of the data.
+
+    `binds_described_types`: the client converts each parameter to its declared type, as the JDBC driver does. A double
+    may then have been an integer or a decimal in the program. ADBC sends the program's own types.
     """
 
     parameter_typing: ParameterTyping = ParameterTyping.INFERRED
     hides_time_zones: bool = False
     starts_early: bool = False
     is_strict: bool = False
+    binds_described_types: bool = False
 
 
 def read_client_profile(
@@ -56,4 +62,10 @@ def read_client_profile(
             f"The {PARAMETER_TYPES_HEADER} header is {value[:200]!r}. Set it to 'typed', 'inferred' or 'text'."
         ) from error
     agent, is_strict = headers.get("user-agent", ""), parse_strict(headers.get("strict"), default=is_strict)
-    return ClientProfile(parameter_typing, agent == ARROW_JAVA_18_3_AGENT, agent.startswith(ADBC_AGENT), is_strict)
+    return ClientProfile(
+        parameter_typing=parameter_typing,
+        hides_time_zones=agent == ARROW_JAVA_18_3_AGENT,
+        starts_early=agent.startswith(ADBC_AGENT),
+        is_strict=is_strict,
+        binds_described_types=agent.startswith((JAVA_AGENT, JDBC_AGENT)),
+    )

@@ -9,20 +9,24 @@ is checked when the data is read.
 
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 import anyio.to_thread
 import pyarrow as pa
 from google.protobuf.message import Message
 
+from query.batched_result import BatchedResult
 from query.sql.binding.current_tables import list_current_tables
 from query.sql.binding.information_schema import list_readable_topics
 from query.sql.binding.result_schema import Parameters
 from query.sql.service import SqlService
+from query.sql.stages.request import name_parameters
 from sharding.access.interfaces import Requester
 from sharding.api.node import NodeApi
 from store.inspection.topic_warnings import TopicWarning, warnings_metadata
 
+from ..exact_numbers import keep_doubles, query_exactly, restore_fractions
 from ..strict_mode import make_strict
 from .bindings import decode_parameters, make_parameter_schema, validate_values
 from .catalog import run_metadata_command
@@ -77,7 +81,7 @@ class FlightSql:
             table = await anyio.to_thread.run_sync(run_metadata_command, request, topics, self.version, client)
             return FlightResult(table.schema, _iter_batches(table))
         text, values = _parse_statement(request)
-        result = await self.sql.query(text, values, requester, is_announced=not client.starts_early)
+        result = await self._query(text, values, requester, client)
         result = await make_strict(result) if client.is_strict else result
         schema = to_flight_schema(result.schema)
         metadata = warnings_metadata(result.meta.warnings)
@@ -86,6 +90,15 @@ class FlightSql:
         return FlightResult(
             schema.with_metadata(metadata) if metadata else schema, result.batches, result.list_late_warnings
         )
+
+    async def _query(self, text: str, values: Parameters, requester: Requester, client: ClientProfile) -> BatchedResult:
+        """Start a query. Its columns have the types that `get_schema` announces, whatever the doubles' values are."""
+        query = partial(self.sql.query, text, requester=requester, is_announced=not client.starts_early)
+        doubles = frozenset(name for name, value in name_parameters(values).items() if isinstance(value, float))
+        if not (client.binds_described_types and doubles):
+            return await query(values)
+        result = await query_exactly(partial(query, untyped=doubles), restore_fractions(values, doubles), values)
+        return await keep_doubles(result, partial(self.sql.plan, text, values, requester))
 
     async def prepare(
         self, request: Message, requester: Requester, client: ClientProfile

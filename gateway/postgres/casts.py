@@ -19,6 +19,7 @@ from query.sql.binding.postgres import types
 from query.sql.binding.postgres.types import PgType
 from query.sql.engine.infinite_times import INFINITE_US
 
+from ..exact_numbers import rounds_bigint
 from .cells import Column, find_valid, get_numbers
 from .text_format import DAY_US
 
@@ -59,11 +60,8 @@ def cast_column(column: Column, actual: PgType, described: PgType) -> Column:
     if pa.types.is_floating(target) and actual is types.NUMERIC:
         exact = column
         column = column.cast(pa.string()).cast(pa.float64())  # Arrow's direct cast does not round correctly.
-        if not getattr(exact.type, "scale", 0):
-            sizes = np.abs(get_numbers(column, "f8"))
-            large = pa.array((sizes >= 2.0**53) & (sizes <= 2.0**63))
-            if exact.filter(large).to_pylist() != column.filter(large).to_pylist():
-                raise RoundedIntegerError("an integer beyond 2^53 would be rounded, unless its parameters are bigint")
+        if rounds_bigint(exact, column):
+            raise RoundedIntegerError("an integer beyond 2^53 would be rounded, unless its parameters are bigint")
     cast = column.cast(target, safe=described is not types.TIME)
     if described is types.FLOAT4 and not cast.cast(pa.string()).equals(column.cast(pa.string())):
         raise ValueError("a value would lose digits")

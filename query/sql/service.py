@@ -140,12 +140,13 @@ class SqlService:
         step_zone: tzinfo | None = None,
         dialect: PostgresDialect | None = None,
         overlays: Mapping[str, SnapshotChange] | None = None,
+        untyped: frozenset[str] = frozenset(),
     ) -> BatchedResult:
         """Plan and start a SQL statement, and return its result as a stream of Arrow batches.
 
         `is_announced` means that the client has the schema from `plan`, so a value that would widen an undeclared field
         fails the statement. Only the query of a materialized view has a `step_zone`, and `overlays` for the views that
-        it reads.
+        it reads. `untyped` names the parameters that the client has bound with the types that the node described.
 
         Raises: InvalidQueryError, QueryTooLargeError, TimedOutError, ForbiddenError, SqlMissingError, and any error of
         a query on one of the statement's topics.
@@ -154,7 +155,7 @@ class SqlService:
         zone = _choose_zone(dialect, step_zone or UTC)
 
         async def attempt(*, is_exhaustive: bool) -> BatchedResult:
-            request = self._make_request(requester, dialect, parameters, make_inputs(parameters, zone))
+            request = self._make_request(requester, dialect, parameters, make_inputs(parameters, zone, untyped))
             run = _Run(step_zone is not None, overlays or {}, is_exhaustive)
             try:
                 return await _run_statement(request, text, run)

@@ -39,12 +39,26 @@ def encode_sql_request(statement: str, parameters: Parameters) -> bytes:
                 " instead."
             )
     try:
-        return orjson.dumps({"q": statement, "params": parameters}, default=_to_serializable)
-    except TypeError as error:
+        return orjson.dumps({"q": statement, "params": _spell_numbers(parameters)}, default=_to_serializable)
+    except (TypeError, RecursionError) as error:
         cause = error.__cause__ or error
         raise InvalidQueryError(
             f"Cannot send a parameter ({cause}). Pass it as text, and cast it in the statement."
         ) from error
+
+
+def _spell_numbers(value: object) -> object:
+    """Write numbers as literals of their types: the node reads 0.5 as a decimal, and 0.5e0 as a double."""
+    if isinstance(value, dict):
+        return {name: _spell_numbers(member) for name, member in cast("dict[object, object]", value).items()}
+    if isinstance(value, list | tuple):
+        return [_spell_numbers(element) for element in cast("Sequence[object]", value)]
+    if isinstance(value, Decimal) and value.is_finite():
+        return orjson.Fragment(str(value))
+    if isinstance(value, float) and math.isfinite(value):
+        text = repr(float(value))
+        return orjson.Fragment(text if "e" in text else f"{text}e0")
+    return value
 
 
 def _to_python(value: object) -> object:
@@ -63,7 +77,7 @@ def _to_python(value: object) -> object:
 
 def _to_serializable(value: object) -> object:
     """Convert a value that orjson cannot serialize into one that it can. Raises TypeError if there is none."""
-    if isinstance(value, Decimal):
+    if isinstance(value, Decimal):  # It is not finite, or is in a container that `_spell_numbers` does not know.
         return float(value)
     if isinstance(value, datetime):  # a subclass, such as pandas.Timestamp
         return format_nanoseconds(value) or (value.isoformat() if value == value else None)  # noqa: PLR0124 - NaT differs from itself

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncGenerator, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 from urllib.parse import parse_qs
 
 import anyio
@@ -22,6 +22,7 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata
 
 from ...audit import AuditLog
+from ...exact_numbers import has_decimals, keep_doubles, parse_fraction, query_exactly
 from ...strict_mode import make_strict
 from ...view_audit import audit_statement
 from ..admission import Admission
@@ -48,6 +49,18 @@ class Asked(msgspec.Struct, forbid_unknown_fields=True):
 
     q: str
     params: list[object] | dict[str, object] = msgspec.field(default_factory=list[object])
+
+
+_EXACT_DECODER: Final = msgspec.json.Decoder(Asked, float_hook=parse_fraction)
+_TYPED_FORMATS: Final = frozenset((ResultFormat.ARROW, ResultFormat.PARQUET))
+
+
+class _Statement(NamedTuple):
+    """A statement with two forms of its parameters: fractions have the types of their literals, or are doubles."""
+
+    text: str
+    exact: Parameters = ()
+    doubles: Parameters = ()
 
 
 class SqlEndpoint:
@@ -112,16 +125,18 @@ class SqlEndpoint:
             return problem_response(501, "NOT_IMPLEMENTED", "SQL is not available on this node.")
         form = negotiate_format(request, ResultFormat.JSON)
         is_strict = wants_strict(request, self._settings)
-        text, parameters = await self._read_statement(request)
+        text, exact, doubles = await self._read_statement(request)
         # A GET changes nothing. The SQL service rejects these statements, and says where they work.
-        change = parse_view_statement(text, has_parameters=bool(parameters)) if request.method == "POST" else None
+        change = parse_view_statement(text, has_parameters=bool(exact)) if request.method == "POST" else None
         if change is None and not may_read:
             access.require_allowed(requester, Operation.READ, ResourceType.TOPIC, WILDCARD)
         ticket = self._admission.admit_query()
         resources = ResponseResources(ticket, self._metrics, self._settings.stall_deadline_s, reports_errors=True)
 
         async def respond() -> Response:
-            found = await sql_service.query(text, parameters, requester)
+            found = await query_exactly(partial(sql_service.query, text, requester=requester), exact, doubles)
+            if form in _TYPED_FORMATS and has_decimals(exact, doubles):
+                found = await keep_doubles(found, partial(sql_service.plan, text, doubles, requester))
             found = await make_strict(found) if is_strict else found
             rows = Rows(
                 schema=found.schema,
@@ -163,10 +178,10 @@ class SqlEndpoint:
         )  # fmt: skip
         return Rows(schema=pa.schema([]), batches=_yield_nothing(), meta=meta)
 
-    async def _read_statement(self, request: Request) -> tuple[str, Parameters]:
+    async def _read_statement(self, request: Request) -> _Statement:
         """Return the statement and its parameters from `q` or the request body. Raises: HttpError."""
         if (text := read_parameters(request.query_params, SQL_NAMES).get("q")) is not None:
-            return text, ()
+            return _Statement(text)
         if request.method == "GET":
             raise HttpError(400, "The q parameter is required and must contain the SQL statement.")
         kind = request.headers.get("content-type", "").partition(";")[0].strip().lower()
@@ -176,13 +191,13 @@ class SqlEndpoint:
                 # JSON.
                 if kind == "application/json" or body.lstrip().startswith(b"{"):
                     statement = msgspec.json.decode(body, type=Asked)
-                    return statement.q, statement.params
+                    return _Statement(statement.q, _EXACT_DECODER.decode(body).params, statement.params)
                 text = body.decode()
             except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
                 raise HttpError(400, str(error)) from error
         if kind == "application/x-www-form-urlencoded" and (found := parse_qs(text).get("q")):
-            return found[0], ()
-        return text, ()
+            return _Statement(found[0])
+        return _Statement(text)
 
     async def _in_thread(self, work: Callable[[], T], /) -> T:
         return await anyio.to_thread.run_sync(work, limiter=self._limiter)

@@ -1,6 +1,6 @@
 """Type-preserving MessagePack encoding of statement parameters for the SQL worker. Does no I/O."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Final, cast
@@ -48,14 +48,17 @@ def encode_parameter(value: object, depth: int = 0) -> object:
             return _encode_extension(value, depth)
 
 
-def decode_parameter(value: object) -> object:
+def decode_parameter(value: object, convert_decimal: Callable[[Decimal], object] = Decimal) -> object:
     match value:
         case dict():
-            return {name: decode_parameter(one) for name, one in cast("dict[str, object]", value).items()}
+            return {
+                name: decode_parameter(one, convert_decimal) for name, one in cast("dict[str, object]", value).items()
+            }
         case list():
-            return [decode_parameter(one) for one in cast("list[object]", value)]
+            return [decode_parameter(one, convert_decimal) for one in cast("list[object]", value)]
         case msgspec.msgpack.Ext():
-            return _decode_extension(_EXTENSION_TYPES[value.code], bytes(value.data).decode())
+            decoded = _decode_extension(_EXTENSION_TYPES[value.code], bytes(value.data).decode())
+            return convert_decimal(decoded) if isinstance(decoded, Decimal) else decoded
         case _:
             return value
 

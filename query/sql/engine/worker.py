@@ -18,6 +18,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, assert_never, cast
@@ -32,6 +33,7 @@ from store.limits.pandas_blocker import block_pandas
 
 from ...worker_frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
 from ..syntax.errors import SqlFault
+from ..syntax.number_texts import DECIMAL_DIGITS_MAX
 from .arrow_export import export_result
 from .databases import Databases, get_stack_bytes
 from .parameters import decode_parameter
@@ -78,6 +80,14 @@ STREAM_SHORTAGE: Final = re.compile(
 """A failed allocation in `PulledTable`. Python raises SystemError if it has no memory for a function's frame."""
 CONNECTION_STACK_BYTES: Final = get_stack_bytes() if sys.platform == "linux" else 0
 """Linux counts the untouched stack of a connection's thread against the limit, which is meant for data."""
+
+
+def _add_leading_zero(decimal: Decimal) -> object:
+    """Give 0.5 the type of its literal. DuckDB would bind it as a DECIMAL(1, 1), whose text is ".5"."""
+    exponent = decimal.as_tuple().exponent
+    if not isinstance(exponent, int) or not 0 < -exponent < DECIMAL_DIGITS_MAX or decimal.copy_abs() >= 1:
+        return decimal
+    return duckdb.DecimalValue(f"{decimal:f}", 1 - exponent, -exponent)  # It would ignore the type for a Decimal.
 
 
 def _pin_folder(folder: Path) -> Path | None:
@@ -241,7 +251,8 @@ class SqlSession:
                 ((value, *_), *_) = self._cursor.execute(request.text, decode_parameter(request.parameters)).fetchall()
                 return ScalarResult(value), EMPTY
             case StartQuery():
-                reader = export_result(self._cursor, request.text, decode_parameter(request.parameters), BATCH_ROWS)
+                parameters = decode_parameter(request.parameters, _add_leading_zero)
+                reader = export_result(self._cursor, request.text, parameters, BATCH_ROWS)
                 self._rows = ResultChunker(reader)
                 return self._rows.next_chunk()
             case NextChunk():

@@ -171,7 +171,9 @@ def _parse_fraction(text: str) -> float:
 
 def _convert_parameter(value: object) -> Scalar:
     if isinstance(value, Decimal):
-        return _parse_fraction(str(value))
+        # The shortest text of a double compares with doubles, and with integers below 2^53, as that double does.
+        is_shortest = value.is_finite() and value == Decimal(repr(float(value)))
+        return float(value) if is_shortest else _parse_fraction(str(value))
     if isinstance(value, bool | float) or type(value) is int:
         return value
     if isinstance(value, str) and (value.isascii() or value.encode(errors="replace").decode() == value):

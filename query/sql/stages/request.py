@@ -93,9 +93,9 @@ class StatementRequest(NamedTuple):
         self.executor.use_sandbox(self.context.sandboxes.authorize(self.requester))
 
 
-def make_inputs(parameters: Parameters, zone: tzinfo) -> StatementInputs:
+def make_inputs(parameters: Parameters, zone: tzinfo, untyped: frozenset[str] = frozenset()) -> StatementInputs:
     """Fix the values of the parameters and of `now()` for one attempt."""
-    return StatementInputs(time.time_ns() // 1_000, name_parameters(parameters), zone=zone)
+    return StatementInputs(time.time_ns() // 1_000, name_parameters(parameters), zone=zone, untyped=untyped)
 
 
 def name_parameters(parameters: Parameters) -> Mapping[str, object]:

@@ -63,6 +63,8 @@ class StatementInputs:
     parameters: Mapping[str, object] = field(default_factory=dict[str, object])
     literals: Mapping[int, str] = field(default_factory=dict[int, str])
     zone: tzinfo = UTC
+    untyped: frozenset[str] = frozenset()
+    """The parameters whose types the client has left to the node."""
 
     def read_literal(self, constant: Json) -> tuple[str, str]:
         """Return the kind and the text of a literal, or empty strings for any other expression."""

@@ -11,8 +11,9 @@ import grpc.aio
 import pyarrow as pa
 import pytest
 
-from gateway.flight.client_profile import ARROW_JAVA_18_3_AGENT, read_client_profile
+from gateway.flight.client_profile import ADBC_AGENT, ARROW_JAVA_18_3_AGENT, read_client_profile
 from gateway.flight.columns import announce_schema, to_flight_schema
+from gateway.flight.commands import FlightSql
 from gateway.flight.messages import encode_command
 from gateway.flight.protocol import flight_pb2 as pb
 from gateway.flight.protocol import flight_sql_pb2 as sql
@@ -20,6 +21,7 @@ from gateway.flight.protocol.handle_pb2 import StatementHandle
 from gateway.flight.service import SERVICE
 from gateway.flight.session_options import set_session_options
 from sharding.access.interfaces import Operation
+from store.errors import InvalidQueryError
 from tests.sharding.access.samples import acl
 from tests.support.flight_listener import flight_listener
 
@@ -102,6 +104,35 @@ async def test_parameters_sessions_and_columns_follow_the_acls(tmp_path):
         await listener.access.add_acls([acl("User:alice", Operation.READ, "t")])
         for check in (check_parameters, check_session, check_columns):
             await listener.with_cursor(check, **ALICE)
+
+
+async def test_a_factor_that_jdbc_converts_to_a_double_gives_the_result_of_its_literal(tmp_path):
+    async with flight_listener(tmp_path) as listener:
+        await listener.node.append(await listener.node.create(), 0, [START_MS + i for i in range(4)])
+        flight = FlightSql(listener.node.node, listener.sql, "")
+
+        async def select(item, *doubles, agent=ARROW_JAVA_18_3_AGENT):
+            names = [str(number) for number in range(1, len(doubles) + 1)]
+            row = pa.record_batch([[double] for double in doubles], names=names)
+            values = row.schema.serialize().to_pybytes() + row.serialize().to_pybytes()
+            handle = StatementHandle(text=f"SELECT {item} FROM t WHERE n = 3", names=names, values=values)
+            command = sql.CommandPreparedStatementQuery(prepared_statement_handle=handle.SerializeToString())
+            result = await flight.execute(command, None, read_client_profile({"user-agent": agent}))
+            batches = [batch async for batch in result.batches]
+            assert result.schema.types == (await flight.get_schema(command, None)).types
+            return pa.Table.from_batches(batches)[0][0].as_py()
+
+        assert await select("n * ?", 0.1) == 0.3
+        assert await select("n * ? // 4", 2.0) == 1
+        assert await select("(n * ? * ?)::VARCHAR", 0.1, 3.0) == "0.9"
+        assert await select("(9007199254740993 + n * ?)::BIGINT", 2.0) == 9007199254740999
+        assert await select("n * ?", 1e300) == 3 * 1e300
+        assert await select("n * $1 * $1 * $1 * $1", 1 / 3) == pytest.approx(1 / 27)  # A decimal would overflow.
+        for item, double in (("9007199254740993 + n * ?", 2.0), ("n + ?", 2.0**53)):
+            with pytest.raises(InvalidQueryError, match=r"2\^53"):
+                await select(item, double)
+        # ADBC sends a double only if the program has one.
+        assert await select("n * ?", 0.1, agent=ADBC_AGENT) == 3 * 0.1
 
 
 def test_unknown_session_options_get_an_error_each():

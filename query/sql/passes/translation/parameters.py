@@ -11,6 +11,7 @@ from typing import Final
 
 from store.model.fields import AttributeType
 
+from ...binding.bindings import Column
 from ...binding.parameter_types import BY_DUCKDB_TYPE, DECIMAL_SAMPLE, SAMPLE_VALUES, ParameterType, get_quantified
 from ...syntax.expressions import is_constant
 from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
@@ -27,6 +28,10 @@ _PATTERNS: Final = {
     ParameterType.DECIMAL: "HUGEINT|FLOAT|DECIMAL|NUMERIC|DIGITS",
     ParameterType.INTEGER: INTEGER,
 }
+_ENDS_ARITHMETIC: Final = (
+    r"(?!([-+*/%]?|mod|min|max|greatest|least|nullif|ifnull|CASE_EXPR|OPERATOR_COALESCE|SUBQUERY|COLUMN_REF)$).*"
+)
+"""Matches the names of the expressions that do not take their type from numeric operands. A column has no name."""
 _SAMPLES: Final = {ParameterType.DOUBLE: 1.0, ParameterType.DECIMAL: DECIMAL_SAMPLE, ParameterType.INTEGER: 1}
 
 
@@ -58,6 +63,25 @@ def _suggest_type(call: Call) -> None:
         hints.setdefault(name, kind)
     if draft.is_postgresql and kind in _SAMPLES:
         _assume(call, _SAMPLES[kind])
+
+
+def _suggest_exact_operands(call: Call) -> None:
+    """Make the parameters of a division decimals if nothing gives them a type, as in `n / nullif($1, $2)`.
+
+    PostgreSQL rejects that. A decimal tells 7 from 7.0 on the wire, so the division truncates as for literals.
+    """
+    types, hints = call.rewriter.types, call.draft.parameter_hints
+    if hints is None:
+        return
+    traced = [*types.trace(call.operands, ".*", _ENDS_ARITHMETIC)]
+    expressions = [value for value, _ in traced if not isinstance(value, Column)]
+    untyped = [value for value in expressions if "identifier" in value and types.find(value) == "NULL"]
+    leaves = [value for value, name in traced if re.fullmatch(_ENDS_ARITHMETIC, name) or not types.list_inputs(value)]
+    has_typed_operand = any(types.find(leaf) != "NULL" for leaf in leaves)
+    for parameter in untyped:
+        follows_other_operand = has_typed_operand and any(parameter is operand for operand in call.operands)
+        if not follows_other_operand:
+            hints[get_text(parameter, "identifier")] = ParameterType.DECIMAL
 
 
 def _is_open_choice(call: Call, operand: Json) -> bool:
@@ -113,6 +137,7 @@ def _assume(call: Call, sample: object) -> None:
 
 
 _RULES: Final = (
+    Rule("/", 2, _suggest_exact_operands),
     Rule(_NAMES, None, _suggest_type, BOTH),
     Rule("::INTEGER ::BIGINT", 1, _follow_cast, BOTH),
     Rule("::DOUBLE ::DECIMAL ::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL ::LIST", 1, _follow_cast),

@@ -73,9 +73,12 @@ def translate_expressions(draft: Draft) -> bool:
     After:
         SELECT n // 2 AS half FROM events
     """
-    if draft.dialect is None:
+    if draft.dialect is not None:
+        rules = _RULES if draft.parameter_hints is None else add_inference(_RULES)
+    elif draft.inputs.untyped:
+        rules = index_rules(())  # A client of Flight SQL needs only its integers restored.
+    else:
         return False
-    rules = _RULES if draft.parameter_hints is None else add_inference(_RULES)
     rewriter = Rewriter(draft, rules)
     is_changed = rewriter.rewrite()
     is_changed |= restore_integers(rewriter)

@@ -1,8 +1,8 @@
 """Keeps integer arithmetic exact in the dialect `duckdb`, if a driver has bound a whole number as a double. Blocks.
 
 The parameter of `qty * $1` is described as a double, because it may have a fraction. A driver then sends 2 as 2.0, and
-DuckDB would round the result beyond 2^53. So the parameter becomes an integer again wherever it only meets integers.
-That integer has 128 bits, because a double would not have overflowed at 2^63 either.
+DuckDB would round the result beyond 2^53. So the parameter becomes an integer again wherever it only meets integers
+and decimals. That integer has 128 bits, because a double would not have overflowed at 2^63 either.
 """
 
 import re
@@ -25,7 +25,7 @@ _KEEPING_WHOLE: Final = _ARITHMETIC | {
 }  # fmt: skip
 """The expressions whose value is whole if their operands are. The empty name stands for a column."""
 _WHOLE: Final = re.compile(f"{INTEGER}|HUGEINT")
-_WHOLE_OR_TRACED: Final = re.compile(f"{_WHOLE.pattern}|NULL|DOUBLE")
+_WHOLE_OR_TRACED: Final = re.compile(f"{_WHOLE.pattern}|NULL|DOUBLE|DECIMAL")
 _ADVICE: Final = (
     "A parameter beyond 2^53 was bound as a double, and may have been rounded. Cast it to bigint or to float8."
 )
@@ -33,9 +33,9 @@ _ADVICE: Final = (
 
 def _list_whole_doubles(draft: Draft) -> dict[str, float]:
     """Return the parameters without a declared type whose values are whole doubles."""
-    if draft.dialect is None or draft.is_postgresql:
+    if draft.is_postgresql:
         return {}
-    values = {name: draft.inputs.parameters.get(name) for name in draft.dialect.untyped}
+    values = {name: draft.inputs.parameters.get(name) for name in draft.inputs.untyped}
     return {name: value for name, value in values.items() if isinstance(value, float) and value.is_integer()}
 
 

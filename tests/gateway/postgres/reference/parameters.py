@@ -1,10 +1,12 @@
 """Runs statements with literals and again with parameters, through psycopg, asyncpg and HTTP."""
 
 import asyncio
+import json
 import math
-import re
 from contextlib import contextmanager
 from decimal import Decimal
+from urllib.error import HTTPError
+from urllib.request import urlopen
 
 import asyncpg
 import psycopg
@@ -39,9 +41,6 @@ class PsycopgClient:
             raise RejectedError(str(error)) from error
         return self._cursor.fetchall() if self._cursor.description else []
 
-    def list_doubles(self, text, values):
-        return []
-
 
 class AsyncpgClient:
     """Binds each value as the type that the node describes."""
@@ -64,13 +63,10 @@ class AsyncpgClient:
             raise RejectedError(str(error)) from error
         return [tuple(row) for row in rows]
 
-    def list_doubles(self, text, values):
-        """Return the numbers of the parameters that are bound as doubles."""
-        described = self._runner.run(self._connection.prepare(text)).get_parameters()
-        return [number for number, kind in enumerate(described, 1) if kind.name == "float8"]
-
 
 class HttpClient:
+    """Writes each number as its literal is written."""
+
     decimal_cast = ""
 
     def __init__(self, node):
@@ -79,17 +75,16 @@ class HttpClient:
     def run(self, text, values=()):
         if text.startswith("SET "):
             return []
-        parameters = [float(value) if isinstance(value, Decimal) else value for value in values]
+        spelled = [f"{value:f}" if isinstance(value, Decimal) else json.dumps(value) for value in values]
+        body = f'{{"q": {json.dumps(text)}, "params": [{", ".join(spelled)}]}}'
         try:
-            result = self._node.post_json("/api/v1/sql", {"q": text, "params": parameters})
-        except RuntimeError as error:
-            if not str(error).startswith("400"):
+            with urlopen(f"http://{self._node.http}/api/v1/sql", body.encode(), timeout=120) as response:
+                result = json.load(response)
+        except HTTPError as error:
+            if error.code != 400:
                 raise
-            raise RejectedError(str(error)) from error
+            raise RejectedError(error.read().decode()) from error
         return [[*row.values()] if isinstance(row, dict) else row for row in result["rows"]]
-
-    def list_doubles(self, text, values):
-        return [number for number, value in enumerate(values, 1) if isinstance(value, Decimal)]
 
 
 @contextmanager
@@ -119,23 +114,8 @@ def is_same(expected, found):
     return is_fraction and math.isclose(expected, found, rel_tol=1e-12, abs_tol=1e-9)
 
 
-def _equals_double_literals(client, template, values, found):
-    """Return whether a result is that of literals which are doubles, as the client has bound them."""
-    doubles = client.list_doubles(template, values)
-
-    def spell(parameter):
-        value = values[int(parameter[1]) - 1]
-        if isinstance(value, str):
-            return "'" + value.replace("'", "''") + "'"
-        return f"({value})::float8" if int(parameter[1]) in doubles else f"({value})"
-
-    return bool(doubles) and is_same(client.run(re.sub(r"\$(\d+)", spell, template)), found)
-
-
 def iter_outcomes(client, statements, reference=None):
-    """Yield `same`, `rejected`, `doubles` or `values` for each valid statement with literals, with a description.
-
-    `doubles` is the known limit of docs/decisions/0138: a number differs from its literal because it is a double.
+    """Yield `same`, `rejected` or `values` for each valid statement with literals, with a description.
 
     `reference` runs the statements with their literals. By default, the client itself does.
     """
@@ -158,6 +138,4 @@ def iter_outcomes(client, statements, reference=None):
             yield "rejected", f"{template} with {values}: {error}"
             continue
         kind = "same" if is_same(expected, found) else "values"
-        if kind == "values" and _equals_double_literals(client, template, values, found):
-            kind = "doubles"
         yield kind, f"{template} with {values}: {found} instead of {expected}"
