@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, aclosing
 from dataclasses import replace
+from functools import partial
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 import anyio.to_thread
 
-from query.batched_result import BatchedResult
+from query.batched_result import BatchedResult, UnsentWarnings
 from query.materialized.statements import ViewStatement
 from query.sql.binding.parameter_types import ParameterType
 from query.sql.binding.postgres.dialect import PostgresDialect
@@ -26,6 +27,7 @@ from sharding.errors import NotLeaderError, TimedOutError
 from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
 
+from ..exact_numbers import has_decimals, keep_doubles, query_exactly, restore_fractions
 from ..strict_mode import make_strict
 from . import messages
 from .commands import Command, Verb, parse_command
@@ -192,6 +194,20 @@ class PortalExecutor:
         await self._send(copy.build_end())
         return count
 
+    async def _query(self, statement: PreparedStatement, values: Sequence[object]) -> BatchedResult:
+        """Start a query. In `postgresql`, a parameter that is described as a double stays one, as in PostgreSQL."""
+        dialect, untyped = self._state.dialect, statement.untyped
+        query = partial(self._sql.query, statement.text, requester=self._requester, dialect=dialect, untyped=untyped)
+        has_doubles = any(isinstance(value, float) for value in values)
+        if dialect.is_postgresql or not has_doubles:
+            return await query(values)
+        exact = restore_fractions(values, untyped)
+        if not has_decimals(exact, [*values]):
+            return await query(values)
+        result = await query_exactly(query, exact, values)
+        plan = partial(self._sql.plan, statement.text, values, self._requester, dialect=dialect)
+        return await keep_doubles(result, plan)
+
     async def _start(self, portal: Portal, described: Sequence[Column] | None) -> None:
         """Give a portal its result, if its statement returns rows. The client expects the `described` columns."""
         statement, command = portal.statement, portal.statement.command
@@ -203,12 +219,7 @@ class PortalExecutor:
             if command is None:
                 self._state.check_time_zone()
                 portal.resources.enter_context(self._admit())
-                result = await self._sql.query(
-                    statement.text,
-                    portal.values,
-                    self._requester,
-                    dialect=replace(self._state.dialect, untyped=statement.untyped),
-                )
+                result = await self._query(statement, portal.values)
                 result = await make_strict(result) if self._state.is_on(STRICT) else result
                 # Closing a generator that has not started would not close its source.
                 portal.resources.push_async_callback(result.batches.aclose)
@@ -227,10 +238,12 @@ class PortalExecutor:
             raise
 
     async def _read_result(self, result: BatchedResult) -> AsyncGenerator[pa.RecordBatch]:
-        """Yield the batches of a query, and send its late warnings in the read that reaches its end."""
+        """Yield the batches of a query, and send each late warning before the rows that it may concern."""
+        warnings = UnsentWarnings(result.list_late_warnings)
         async for batch in result.batches:
+            await self._send_warnings(warnings.take())
             yield batch
-        await self._send_warnings(result.list_late_warnings())
+        await self._send_warnings(warnings.take())
 
     async def _send_warnings(self, warnings: Sequence[TopicWarning]) -> None:
         for warning in warnings:

@@ -52,8 +52,6 @@ class PostgresDialect:
     user: str
     settings: Mapping[str, str] = field(default_factory=dict[str, str])
     process_id: int = 0
-    untyped: frozenset[str] = frozenset()
-    """The parameters of the running statement whose types the client has left to the node."""
 
     @property
     def is_postgresql(self) -> bool:
