@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from urllib.parse import urlencode
 from urllib.request import Request, urlopen
 
@@ -127,7 +127,7 @@ async def test_postgres_sends_a_notice_before_a_command_completes(tmp_path, runs
 
 
 @pytest.mark.usefixtures("late_fault")
-async def test_a_portal_with_a_row_limit_warns_at_its_end(tmp_path):
+async def test_a_portal_with_a_row_limit_warns_once(tmp_path):
     async with serve_postgres(tmp_path) as postgres:
         connection = await asyncpg.connect(postgres.uri())
         notices = []
@@ -147,6 +147,42 @@ async def test_a_portal_with_a_row_limit_warns_at_its_end(tmp_path):
             await connection.close()
 
 
+@pytest.mark.usefixtures("late_fault")
+async def test_a_cursor_that_is_closed_early_gets_the_warning_with_the_affected_row(tmp_path):
+    filler = f"SELECT true AS a FROM range({LEADING_ROWS})"
+    query = f"{filler} UNION ALL SELECT qty > 0 FROM long UNION ALL {filler} UNION ALL {filler}"
+
+    async def read_until_null():
+        async with connection.transaction(), connection.cursor("rows") as cursor:
+            await cursor.execute(query)
+            await cursor.scroll(LEADING_ROWS - BATCH_ROWS)
+            assert (None,) in await cursor.fetchmany(2 * BATCH_ROWS)
+
+    async with serve_postgres(tmp_path) as postgres, await postgres.connect() as connection:
+        notices = []
+        connection.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+        await read_until_null()
+        assert_one_warning(notices)
+        await connection.execute("SET timesplit.strict = on")
+        with pytest.raises(psycopg.DataError, match="unreadable"):
+            await read_until_null()
+
+
+@pytest.mark.usefixtures("late_fault")
+@pytest.mark.parametrize("clause", sampled(["", "ORDER BY _ts", "WHERE _offset > 5", "LIMIT 190000"], quick_count=1))
+async def test_no_affected_row_of_a_long_topic_precedes_its_warning(tmp_path, clause):
+    async with open_topics(tmp_path) as topics:
+        for part in range(20):
+            await topics.produce("long", [b"\xff" if part == 8 else b'{"qty":1}', *[b'{"qty":1}'] * 9_999])
+        result = await topics.sql.query(f"SELECT qty FROM long {clause}", (), None)
+        async with aclosing(result.batches) as batches:
+            async for batch in batches:
+                if batch["qty"].null_count:
+                    break
+        warnings = [*result.meta.warnings, *result.list_late_warnings()]
+        assert "unreadable" in [warning.problem for warning in warnings]
+
+
 async def test_a_warning_that_preceded_the_rows_is_not_repeated(tmp_path):
     async with serve_postgres(tmp_path) as postgres, await postgres.connect() as connection:
         notices = []
@@ -156,7 +192,7 @@ async def test_a_warning_that_preceded_the_rows_is_not_repeated(tmp_path):
 
 
 @pytest.mark.usefixtures("late_fault")
-async def test_json_and_arrow_end_with_the_warnings(tmp_path):
+async def test_json_and_arrow_have_the_warnings(tmp_path):
     async with serve_http(tmp_path) as address:
         body = json.loads(await asyncio.to_thread(fetch_body, address, "json"))
         assert len(body["rows"]) == ROW_COUNT
@@ -164,7 +200,9 @@ async def test_json_and_arrow_end_with_the_warnings(tmp_path):
 
         content = await asyncio.to_thread(fetch_body, address, "arrow")
         assert pa.ipc.open_stream(content).read_all().num_rows == ROW_COUNT
-        *_, (_, metadata) = pa.ipc.open_stream(content).iter_batches_with_custom_metadata()
+        batches = [*pa.ipc.open_stream(content).iter_batches_with_custom_metadata()]
+        [metadata] = [metadata for _, metadata in batches if metadata]
+        assert batches[-1].custom_metadata is None, "The warning precedes the rows that it concerns."
         assert json.loads(metadata["warnings"]) == body["warnings"]
 
 
@@ -227,7 +265,7 @@ async def test_an_embedded_database_and_its_asynchronous_form_warn(tmp_path):
 
 
 @pytest.mark.usefixtures("late_fault")
-async def test_a_flight_ends_with_the_warnings(tmp_path):
+async def test_a_flight_has_the_warnings_before_their_rows(tmp_path):
     def read_chunks(uri):
         descriptor = flight.FlightDescriptor.for_command(encode_command(CommandStatementQuery(query=QUERY)))
         with flight.connect(uri) as client:
@@ -235,8 +273,9 @@ async def test_a_flight_ends_with_the_warnings(tmp_path):
 
     async with flight_listener(tmp_path) as served:
         await Topics(served.node, served.sql).produce("long", VALUES)
-        *_, last = await asyncio.to_thread(read_chunks, served.uri())
-        warnings = json.loads(last.app_metadata.to_pybytes())["warnings"]
+        *chunks, _ = await asyncio.to_thread(read_chunks, served.uri())
+        [metadata] = [chunk.app_metadata for chunk in chunks if chunk.app_metadata]
+        warnings = json.loads(metadata.to_pybytes())["warnings"]
         assert_one_warning([warning["message"] for warning in warnings])
         assert len(await served.rows(QUERY)) == ROW_COUNT
         with pytest.raises(adbc.Error, match="unreadable"):
