@@ -45,6 +45,7 @@ from ..remote.storage import RemoteStorage
 from ..remote.uploads import OBJECT_BYTES_MAX
 from ..topics.configs import (
     DEFERRED_RETENTION_MIN_FORMAT,
+    GUESSED,
     HEADER_IDS_MIN_FORMAT,
     ICEBERG,
     INDEXES_MIN_FORMAT,
@@ -67,7 +68,7 @@ from ..topics.configs import (
     schema_configs,
 )
 from ..topics.deferred_retention import find_deferral_changes
-from ..topics.guessed_attributes import find_guess_changes
+from ..topics.guessed_attributes import find_guess_changes, keep_widenings
 from ..topics.history_limits import HOLD_MIN_FORMAT, RESET_HOLD_MIN_FORMAT
 from ..topics.materialized_rules import check_not_derived, check_view_settings
 from ..topics.mirror_rules import check_mirror_settings
@@ -78,6 +79,8 @@ from ..topics.text_numbers import find_text_number_changes
 NEW_OFFSETS_TOPIC = NewTopic(
     name=OFFSETS_TOPIC, partitions=50, configs={"cleanup.policy": "compact", "max.message.bytes": "104857600"}
 )
+# An attempt fails only if a concurrent change of the schema has succeeded.
+SCHEMA_ATTEMPTS_MAX = 10
 
 
 class TopicAdmin:
@@ -263,6 +266,30 @@ class TopicAdmin:
         expected: Mapping[str, str | None] | None = None,
         declared_keys: Collection[str] | None = None,
     ) -> Sequence[HistoryDeletion]:
+        is_schema_written = declared_keys is None and "schema" in changes
+        if not is_schema_written or GUESSED not in self._topics.get(name).configs:
+            return await self._change_configs(name, changes, expected or {}, declared_keys, is_dry_run=is_dry_run)
+
+        async def change_around_widenings() -> Sequence[HistoryDeletion]:
+            before = self._topics.get(name).configs
+            corrected = {**changes, **keep_widenings(before, changes)}
+            unchanged = {"schema": before.get("schema"), **(expected or {})}
+            return await self._change_configs(name, corrected, unchanged, None, is_dry_run=is_dry_run)
+
+        for _ in range(SCHEMA_ATTEMPTS_MAX - 1):
+            with suppress(ChangedMeanwhileError):
+                return await change_around_widenings()
+        return await change_around_widenings()
+
+    async def _change_configs(
+        self,
+        name: str,
+        changes: Mapping[str, str | None],
+        expected: Mapping[str, str | None],
+        declared_keys: Collection[str] | None,
+        *,
+        is_dry_run: bool,
+    ) -> Sequence[HistoryDeletion]:
         topic = self._topics.get(name)
         if topic.is_view:
             raise InvalidRequestError(
@@ -299,7 +326,7 @@ class TopicAdmin:
         edits |= find_deferral_changes(topic.configs, edits, declared_keys)
         edits |= find_guess_changes(topic.configs, edits, declared_keys)
         edits |= find_text_number_changes(topic.configs, edits, declared_keys)
-        return await self._apply_configs(topic, edits, expected or {}, is_dry_run=is_dry_run)
+        return await self._apply_configs(topic, edits, expected, is_dry_run=is_dry_run)
 
     async def _apply_changes(self, before: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
         after = apply_config_changes(before, changes)

@@ -119,6 +119,7 @@ BINDINGS: Final = "schema.bindings"
 GUESSED: Final = "schema.guessed"
 TEXT_NUMBERS: Final = "schema.text.numbers"
 SUMMED: Final = "schema.guessed.summed"
+WIDENED: Final = "schema.guessed.widened"
 
 
 def _check_names(text: str) -> str | None:
@@ -418,6 +419,11 @@ _TIMESPLIT_SETTINGS = (
         " them as doubles, because its types cannot widen.",
     ),
     TopicSetting(
+        WIDENED, "string", None, _check_names, True,
+        "The guessed attributes that a fraction has made doubles, as a JSON list. They stay doubles if a client writes"
+        " the setting schema back with the long that it has read before.",
+    ),
+    TopicSetting(
         TEXT_NUMBERS, "string", None, _check_names, True,
         "The string attributes that were chosen for the numbers of a file, frame or sample, as a JSON list. SQL"
         " rejects a statement whose result depends on whether they are ordered as text or as numbers.",
@@ -550,6 +556,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     GUESSED: 10,
     TEXT_NUMBERS: TEXT_NUMBERS_MIN_FORMAT,
     SUMMED: 10,
+    WIDENED: 10,
     "remote.copy.lag.ms": 9,
     "remote.copy.lag.bytes": 9,
     "errors.deadletterqueue.group.enable": 9,
@@ -895,6 +902,7 @@ def config_entries(
         BINDINGS,
         GUESSED,
         SUMMED,
+        WIDENED,
         SERIES,
         DEFERRED_RETENTION,
         TEXT_NUMBERS,

@@ -1,14 +1,28 @@
 """The attributes whose types CREATE MATERIALIZED VIEW has guessed (docs/decisions/0136). Does no I/O.
 
 The setting `schema.guessed` lists their keys. It is separate from the setting `schema`, which earlier releases parse.
-An attribute stays in the list until the user declares or drops it. `schema.guessed.summed` lists those that views sum.
+An attribute stays in the list until the user declares or drops it. `schema.guessed.summed` lists those that views sum,
+and `schema.guessed.widened` those that have become doubles.
 """
 
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 import msgspec
 
-from .configs import GUESSED, SUMMED, parse_declarations, parse_names
+from store.model.fields import AttributeType
+from store.model.schema import parse_bound
+
+from .configs import (
+    BINDINGS,
+    GUESSED,
+    SUMMED,
+    WIDENED,
+    apply_config_changes,
+    parse_declarations,
+    parse_names,
+    parse_topic_schema,
+)
 
 
 def list_guessed(configs: Mapping[str, str]) -> list[str]:
@@ -29,6 +43,39 @@ def mark_guessed(configs: Mapping[str, str], keys: Collection[str]) -> dict[str,
     return {GUESSED: _format_keys({*list_guessed(configs), *keys})}
 
 
+def mark_widened(configs: Mapping[str, str], keys: Collection[str]) -> dict[str, str]:
+    """Return the change that records that these guessed attributes have become doubles."""
+    return {WIDENED: _format_keys({*parse_names(configs, WIDENED), *keys})}
+
+
+def keep_widenings(before: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the corrections for changes whose setting `schema` was read before some attributes widened.
+
+    Raises InvalidConfigError if the changes are invalid.
+    """
+    schema = parse_topic_schema(before)
+    if schema is None or WIDENED not in before:
+        return {}
+    after = apply_config_changes(before, changes)
+    declared = parse_declarations(after.get("schema"))
+    widened = {*parse_names(before, WIDENED)} & {*list_guessed(before)} & {*list_guessed(after)}
+    current = {schema.key_of(column): schema.declaration(column) for column in schema.attributes}
+    stale = {
+        key: declaration
+        for key, declaration in current.items()
+        if key in widened and declared.get(key) == replace(declaration, kind=AttributeType.LONG).unbound().text
+    }
+    if not stale:
+        return {}
+
+    declared |= {key: declaration.unbound().text for key, declaration in stale.items()}
+    corrections = {"schema": msgspec.json.encode(declared).decode(), **mark_widened(after, stale)}
+    if BINDINGS in after:
+        bound = {key: stale.get(key, declaration).text for key, declaration in parse_bound(after[BINDINGS]).items()}
+        corrections[BINDINGS] = msgspec.json.encode(bound).decode()
+    return corrections
+
+
 def find_guess_changes(
     before: Mapping[str, str], changes: Mapping[str, str | None], declared_keys: Collection[str] | None = None
 ) -> dict[str, str | None]:
@@ -47,9 +94,10 @@ def find_guess_changes(
     if kept == guessed:
         return {}
     unmarked = {GUESSED: _format_keys(kept) if kept else None}
-    if SUMMED in before:
-        summed = [key for key in list_summed(before) if key in kept]
-        unmarked[SUMMED] = _format_keys(summed) if summed else None
+    for setting in (SUMMED, WIDENED):
+        if setting in before:
+            listed = [key for key in parse_names(before, setting) if key in kept]
+            unmarked[setting] = _format_keys(listed) if listed else None
     return unmarked
 
 

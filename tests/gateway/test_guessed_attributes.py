@@ -1,6 +1,7 @@
 """Readers other than SQL get the first fraction of an attribute that a materialized view has guessed as a `long`."""
 
 import asyncio
+from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -8,9 +9,13 @@ import pytest
 
 from cep.engine.pins import TopicSource
 from gateway.http.app import build_app
-from gateway.kafka.apis import describe_configs
+from gateway.kafka.apis import alter_configs, describe_configs
+from gateway.kafka.configs import TOPIC as TOPIC_RESOURCE
+from gateway.wire.messages.alter_configs import AlterableConfig, AlterConfigsResource
+from query.materialized.replacements import follow_widening
 from sharding.services.alter_topic import TopicChanges, alter_topic
-from tests.query.materialized.test_declarations import group, produce
+from sharding.topics.configs import GUESSED, WIDENED
+from tests.query.materialized.test_declarations import compute, group, produce
 from tests.support.asgi import Client
 from tests.support.view_node import view_node
 
@@ -81,3 +86,67 @@ async def test_an_app_pins_a_summed_guess_as_a_double_until_the_user_declares_it
         assert list_types() == {"q": "double", "id": "long"}
         await alter_topic(one.node, "p", TopicChanges(schema={"q": "long"}))
         assert list_types() == {"q": "long", "id": "long"}
+
+
+@pytest.fixture
+def replace_configs(monkeypatch):
+    """Return a function that handles AlterConfigs for the topic `p`."""
+
+    async def replace(one, configs):
+        entries = [AlterableConfig(name, value) for name, value in configs.items()]
+        resource = AlterConfigsResource(TOPIC_RESOURCE, "p", entries)
+        await alter_configs._replace(resource, (), SimpleNamespace(node=one.node), is_dry_run=False)
+
+    monkeypatch.setattr(alter_configs, "check_topic", Mock())
+    monkeypatch.setattr(alter_configs, "audited", Mock(return_value=nullcontext()))
+    return replace
+
+
+@pytest.mark.parametrize("is_only_schema", [False, True])
+async def test_settings_that_were_read_before_a_widening_do_not_undo_it(tmp_path, replace_configs, is_only_schema):
+    async with view_node(tmp_path) as one:
+        await guess_longs(one)
+        reads = []
+        for value in ({"q": 2.5, "id": 1}, {"q": 1, "id": 2.5}):
+            reads.append(one.node.topics.get("p").configs)
+            await one.write((2, value), topic="p")
+            await one.query("SELECT sum(q), max(id) FROM p")
+
+        for stale in reads:
+            sent = {name: text for name, text in stale.items() if name.startswith("lateness") or name == "schema"}
+            await replace_configs(one, {**(sent if is_only_schema else stale), "segment.ms": "60000"})
+            topic = one.node.topics.get("p")
+            assert topic.schema.declared() == {"q": "double", "id": "double"}
+            assert topic.configs[GUESSED] == topic.configs[WIDENED] == '["id","q"]'
+            assert topic.configs["segment.ms"] == "60000"
+        assert await follow_widening(one.node, one.sql, "v", one.make_context().definition)
+        assert await compute(one, "r, top") == [(10.5, 2.5)]
+
+        await alter_topic(one.node, "p", TopicChanges(schema={"id": "long"}))
+        topic = one.node.topics.get("p")
+        assert (topic.schema.declared()["id"], topic.configs[WIDENED]) == ("long", '["q"]')
+
+
+async def test_a_widening_that_overtakes_a_write_of_the_settings_stays(tmp_path, monkeypatch, replace_configs):
+    async def widen_first(*arguments, **options):
+        monkeypatch.setattr(admin, "_apply_configs", apply_configs)
+        assert await one.query("SELECT sum(q) FROM p") == [(9.5,)]
+        return await apply_configs(*arguments, **options)
+
+    async with view_node(tmp_path) as one:
+        await guess_longs(one)
+        await one.write((2, {"q": 2.5}), topic="p")
+        admin = one.node.topic_admin
+        apply_configs = admin._apply_configs
+        monkeypatch.setattr(admin, "_apply_configs", widen_first)
+        await replace_configs(one, one.node.topics.get("p").configs)
+        assert one.node.topics.get("p").schema.declared() == {"q": "double", "id": "long"}
+
+
+async def test_the_setting_schema_can_narrow_a_guess_that_has_always_been_a_double(tmp_path, replace_configs):
+    async with view_node(tmp_path) as one:
+        await produce(one, {"q": 0.5})
+        await one.define(group("sum(q) AS r"))
+        await replace_configs(one, {**one.node.topics.get("p").configs, "schema": '{"q": "long"}'})
+        topic = one.node.topics.get("p")
+        assert (topic.schema.declared(), topic.configs.get(GUESSED)) == ({"q": "long"}, None)

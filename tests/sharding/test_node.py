@@ -185,6 +185,7 @@ async def test_attributes_are_shown_as_read_only() -> None:
             "schema.bindings",
             "schema.guessed",
             "schema.guessed.summed",
+            "schema.guessed.widened",
             "schema.registry.managed",
             "schema.text.numbers",
         ]

@@ -20,7 +20,7 @@ from sharding.api.topics import Topic
 from sharding.errors import ChangedMeanwhileError, ShardingError
 from sharding.services.stream_access import open_stream
 from sharding.topics.configs import BINDINGS, GUESSED, SCHEMA_NAMES, schema_configs
-from sharding.topics.guessed_attributes import list_guessed
+from sharding.topics.guessed_attributes import list_guessed, mark_widened
 from store.errors import StoreError
 from store.inspection.proposal import EXACT_INTEGER_MAX
 from store.inspection.topic_warnings import TopicWarning
@@ -203,6 +203,7 @@ async def widen_attribute(node: NodeApi, topic: Topic, column: str) -> bool:
         return False
     declaration = replace(schema.declaration(column), kind=AttributeType.DOUBLE)
     changes = schema_configs(alter_schema(schema, {schema.key_of(column): declaration.text}))
+    changes |= mark_widened(topic.configs, [schema.key_of(column)])
     expected = {name: topic.configs.get(name) for name in (*SCHEMA_NAMES, BINDINGS, GUESSED)}
     with suppress(ChangedMeanwhileError), anyio.fail_after(COMMIT_S_MAX):
         await node.topic_admin.set_topic_configs(topic.name, changes, expected=expected, declared_keys=())
