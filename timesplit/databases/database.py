@@ -40,6 +40,7 @@ from .hints import add_hint, suggest_attributes, suggest_local_tables
 from .insert_lease import acquire_lease, is_sorted
 from .large_integers import check_large_numbers, find_large_numbers
 from .local_tables import add_local_tables
+from .lost_digits import LossyAttributes, LostDigitsCheck
 from .parameters import Parameters, normalize_parameters
 from .parts import split_into_parts
 from .records import RecordConverter, Records
@@ -121,6 +122,7 @@ class Database:
         self._lost_counts: dict[tuple[str, int, int], int] = {}
         # A suspicious `time` argument is examined once for each topic, because that takes a request.
         self._time_checks: set[tuple[str, str | None]] = set()
+        self._lossy_attributes = LossyAttributes(self._fetch_schema)
 
     def __enter__(self) -> Self:
         return self
@@ -180,6 +182,7 @@ class Database:
             if not exist_ok:
                 raise
             return _check_schema_matches(self._node.topic(name), spec.schema)
+        self._lossy_attributes.forget(name)
         if text_numbers and TEXT_NUMBERS not in created.configs:
             issue_insert_warnings([describe_unmarked(text_numbers)])
         return created
@@ -233,6 +236,7 @@ class Database:
         is_schema_changed = changes.schema or changes.indexes
         before = self._node.topic(_check_topic_name(name)).schema if is_schema_changed else None
         changed = self._node.alter_topic(_check_topic_name(name), changes)
+        self._lossy_attributes.forget(name)
         pending = changed.retention.pending_deletion if settings and changed.retention else None
         issue_insert_warnings([*list_dropped_parts(before, changed.schema), *([pending.message] if pending else [])])
         if declared is not None and declared.text_numbers:
@@ -276,6 +280,7 @@ class Database:
         """Delete a topic and all of its data. Raises UnknownTopicError if it does not exist."""
         self._node.delete_topic(_check_topic_name(name))
         self._time_checks.clear()
+        self._lossy_attributes.forget(name)
 
     def insert(
         self, topic: str, records: Records, *, time: str | None = None, key: str | None = None, ack: Ack = "quorum"
@@ -292,7 +297,8 @@ class Database:
 
         The rows of a table or a list cannot make each other late, in any order. A DataWarning counts the rows of a
         table that were behind the watermark already, and its infinite values, which are stored as null. Another one
-        suggests `time` if the table's only timestamp column was probably meant. These warnings never raise.
+        suggests `time` if the table's only timestamp column was probably meant. A DataWarning also names each column
+        that its `double` or `timestamp` attribute rounds. These warnings never raise.
 
         By default, the records are durable when the call returns. With `ack="buffer"`, it returns once they are in the
         leader's memory. Their offset is then -1, and their `rpo_ms` is the time within which they will be flushed. Call
@@ -311,10 +317,13 @@ class Database:
         outcomes: list[Outcome] = []
         unheld_ms: list[Int64Array] = []
         lease, late_count, is_tabular = None, 0, is_table(records)
+        digits = LostDigitsCheck(topic, self._lossy_attributes)
         try:
             table = try_to_table(records, time, key) if is_tabular else None
             self._check_fit(topic, table)
-            parts = split_into_parts(records if table is None else table, RecordConverter(time, key, wall_ms()))
+            parts = split_into_parts(
+                records if table is None else table, RecordConverter(time, key, wall_ms(), digits.serialize)
+            )
             set_lease = partial(self._node.set_lease, _check_topic_name(topic))
             is_forced = is_tabular and time is not None and ack == "quorum" and not self._has_leases
             lease, parts = acquire_lease(set_lease, records, table, time, parts, is_forced=is_forced)
@@ -329,6 +338,8 @@ class Database:
                     _raise_insert_error(outcomes)
                 if lease is not None:
                     lease.stored_count = len(outcomes)
+                if table is None:
+                    digits.check_rows(part)
         except InvalidArgumentError as error:
             if outcomes:
                 raise InvalidArgumentError(
@@ -345,11 +356,9 @@ class Database:
         failure = (
             lease.failure if lease is not None and lease.failure and self._may_be_late(topic, unheld_ms, ack) else ""
         )
-        if is_tabular or lease is not None:
-            mistakes = (
-                [] if table is None else self._list_time_warnings(topic, table, time) + list_infinity_warnings(table)
-            )
-            issue_insert_warnings([*mistakes, *Lateness(late_count, failure).list_warnings(topic)])
+        is_bulk = is_tabular or lease is not None
+        lateness = Lateness(late_count, failure).list_warnings(topic) if is_bulk else []
+        issue_insert_warnings([*self._list_mistakes(topic, table, time, digits), *lateness])
         return Positions(cast("list[Stored]", outcomes))
 
     def flush(self, topic: str) -> Flushed:
@@ -642,12 +651,24 @@ class Database:
         numbers = {} if table is None else find_large_numbers(table)
         if not numbers:
             return
-        try:
-            schema = self._node.topic(_check_topic_name(topic)).schema
-        except (TimesplitError, ShardingError, StoreError):
-            return  # The insert reports its own errors, and may be allowed without the description.
+        schema = self._fetch_schema(topic)
         if schema is not None:
             check_large_numbers(topic, schema, numbers)
+
+    def _fetch_schema(self, topic: str) -> Schema | None:
+        try:
+            return self._node.topic(_check_topic_name(topic)).schema
+        except (TimesplitError, ShardingError, StoreError):
+            return None  # The insert reports its own errors, and may be allowed without the description.
+
+    def _list_mistakes(
+        self, topic: str, table: "pa.Table | None", time: str | None, digits: LostDigitsCheck
+    ) -> list[str]:
+        """Return the warnings about input that was probably not stored as its caller intended."""
+        if table is None:
+            return digits.warnings
+        digits.check_table(table)
+        return [*self._list_time_warnings(topic, table, time), *list_infinity_warnings(table), *digits.warnings]
 
     def _list_time_warnings(self, topic: str, table: "pa.Table", time: str | None) -> list[str]:
         """Warn of a wrong or forgotten `time` argument, unless the topic may set the event time itself."""

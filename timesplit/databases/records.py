@@ -50,11 +50,15 @@ Records = Record | Row | Frame | ArrowSource | Iterable[Record | Row]
 
 @dataclass(frozen=True, slots=True)
 class RecordConverter:
-    """Converts the input of one insert call. `time` and `key` give the name or path of a row's time and key."""
+    """Converts the input of one insert call. `time` and `key` give the name or path of a row's time and key.
+
+    `serialize` replaces `to_serializable`.
+    """
 
     time: str | None
     key: str | None
     now_ms: int
+    serialize: Callable[[object], object] | None = None
 
     def read(self, given: Records, first: int = 0) -> Iterator[NewRecord]:
         """Yield the input as records, in order. `first` is the index of the first record, for error messages.
@@ -105,11 +109,11 @@ class RecordConverter:
             return self._convert_event(row)
         if self.key is not None:
             key = to_key(self.key, _get_field(row, self.key))
-        return NewRecord(encode_json(row), key, timestamp_ms)
+        return NewRecord(encode_json(row, self.serialize), key, timestamp_ms)
 
     def _convert_record(self, record: Record) -> NewRecord:
         value = record.value
-        content = value if isinstance(value, bytes) or value is None else encode_json(value)
+        content = value if isinstance(value, bytes) or value is None else encode_json(value, self.serialize)
         timestamp_ms = None if record.timestamp is None else parse_record_time_ms(record.timestamp, self.now_ms)
         partition = record.partition
         if partition is not None and (partition := try_to_int(partition)) is None:
@@ -128,21 +132,21 @@ class RecordConverter:
 _EXPECTED = "a dict or a timesplit.Record"
 
 
-def encode_json(value: object) -> bytes:
+def encode_json(value: object, serialize: Callable[[object], object] | None = None) -> bytes:
     """Encode a record value as JSON. Raises InvalidArgumentError if that is impossible.
 
     NaN and infinity become null, times become RFC 3339 text, durations become milliseconds, and bytes are encoded as in
     responses of the HTTP API. A datetime without a time zone is taken as UTC, as it is in all data.
     """
     try:
-        return orjson.dumps(value, _to_serializable, orjson.OPT_SERIALIZE_NUMPY | orjson.OPT_NAIVE_UTC)
+        return orjson.dumps(value, serialize or to_serializable, orjson.OPT_SERIALIZE_NUMPY | orjson.OPT_NAIVE_UTC)
     except orjson.JSONEncodeError as error:
         raise InvalidArgumentError(
             f"The value is not bytes and cannot be encoded as JSON: {error.__cause__ or error}"
         ) from error
 
 
-def _to_serializable(value: object) -> object:
+def to_serializable(value: object) -> object:
     """Convert a value that orjson cannot serialize into one that it can. Raises TypeError if there is none."""
     if is_missing(value):
         return None
