@@ -25,6 +25,7 @@ from tests.support.rpcs import list_declarations
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 from tests.support.steady_clients import PARTITIONS, Reader, Writer
+from tests.timesplit.test_column_types_during_upgrade import check_upgraded, choose_column_types, load_ids
 from tests.timesplit.test_rolling_upgrade import is_healthy, persisted_format, reported_format
 from timesplit.clients.node_address import NodeTarget
 from timesplit.clients.node_client import RetryingClient
@@ -372,6 +373,17 @@ def test_the_last_release_runs_a_view_in_the_dialect_postgresql_and_reads_a_new_
             wait_until(lambda name=name: read_numbers(first, name), what=name)
             assert read_numbers(first, name)[: len(expected)] == expected
         assert '"al"' in call(second, "GET", "users").text
+
+
+def test_the_last_release_reads_the_column_types_that_are_chosen_during_an_upgrade(tmp_path):
+    with ProcessCluster(tmp_path, count=2) as cluster:
+        new, old = cluster.nodes.values()
+        use_source(old, export_last_release())
+        cluster.start()
+        choose_column_types(new, old, tmp_path)
+        load_ids(old, "loaded_by_old", tmp_path)
+        restart(cluster, 2, ROOT)
+        check_upgraded(old, tmp_path)
 
 
 def test_a_mirror_of_the_last_release_continues_and_its_offsets_get_origins(tmp_path):
