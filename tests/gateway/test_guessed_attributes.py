@@ -46,15 +46,6 @@ async def test_an_http_query_gets_the_first_fraction(tmp_path, route, query, col
         assert [row[column] for row in response.json()["rows"]] == expected
 
 
-async def test_an_http_query_does_not_widen_its_own_groups(tmp_path):
-    async with view_node(tmp_path) as one:
-        client = await guess_longs(one)
-        await one.write((2, {"id": 2.5}), topic="p")
-        result = (await client.get(f"{TOPIC}/aggregate", "agg=count&by=id")).json()
-        assert {row["id"] for row in result["rows"]} == {1, 2, None}
-        assert [warning["problem"] for warning in result["meta"]["warnings"]] == ["mistyped"]
-
-
 async def test_a_follower_gets_the_first_fraction(tmp_path):
     async with view_node(tmp_path) as one:
         client = await guess_longs(one)

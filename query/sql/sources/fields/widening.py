@@ -72,29 +72,25 @@ class AttributeWidener:
         self,
         begin: Callable[[], Awaitable[ResultT]],
         discard: Callable[[ResultT], Awaitable[None]] | None = None,
-        *,
-        kept_columns: Collection[str] = (),
     ) -> ResultT:
         """Start a query, and start it once more if its warnings have made a guessed attribute wider."""
         first_epoch = self._epoch
         result = await begin()
         is_final = False
         try:
-            is_final = not await self._widen(result.meta.warnings, first_epoch, kept_columns)
+            is_final = not await self._widen(result.meta.warnings, first_epoch)
         finally:
             if not is_final and discard is not None:
                 await discard(result)
         return result if is_final else await begin()
 
-    async def _widen(self, warnings: Sequence[TopicWarning], first_epoch: int, kept_columns: Collection[str]) -> bool:
+    async def _widen(self, warnings: Sequence[TopicWarning], first_epoch: int) -> bool:
         """Return whether a type behind a statement's warnings may have changed since it began in `first_epoch`."""
         is_changed = False
         for warning in warnings:
             if warning.problem != "mistyped":
                 continue
             for column in warning.columns:
-                if column in kept_columns:
-                    continue
                 # The warning stays if the type cannot be changed now.
                 with suppress(ShardingError, StoreError, OSError):
                     is_changed |= await self._widen_column(warning.topic, column, first_epoch)
