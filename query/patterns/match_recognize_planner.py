@@ -23,6 +23,7 @@ from .syntax_tree import (
     can_fail,
     compares_with_null,
     depends_on_match,
+    find_ordered_texts,
     list_attributes,
     list_previous,
 )
@@ -75,6 +76,7 @@ def plan_match_recognize(query: CepQuery, spec: RecognizeSpec, attributes: Mappi
         make_operator=partial(RecognizeOperator, plan),
         columns=columns,
         reads=list(dict.fromkeys([*query.by, *list_attributes(used)])),
+        ordered_texts=find_ordered_texts(used),
         previous=previous,
         warnings=[NULL_COMPARISON] if compares_with_null(used) else [],
         scan_filters=dict.fromkeys(query.topics),

@@ -1,12 +1,13 @@
 """The query plan of a history query: its operator, result columns, projection and pushed-down predicates."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, cast
 
 from cep.model.events import Attributes, Value
 from cep.model.patterns import MatchSoFar
 from cep.operators.operator import Operator
+from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
 from store.model.schema import AttributeType
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY
@@ -46,6 +47,7 @@ class QueryPlan:
     - `columns`: the columns of the result.
     - `reads`: the event attributes to read.
     - `shown_only`: those of `reads` that the result only shows, so that no other value depends on them.
+    - `ordered_texts`: those of `reads` that are strings, and that an expression orders.
     - `previous`: the attributes that `prev()` reads from preceding events.
     - `scan_filters`: for each topic, a filter for the events that can affect the result, or None for all events.
     - `start_filters`: the same for events that can start a match. None means that no time range may be skipped.
@@ -56,12 +58,21 @@ class QueryPlan:
     columns: Mapping[str, ColumnKind]
     reads: Sequence[str]
     shown_only: frozenset[str] = frozenset()
+    ordered_texts: frozenset[str] = frozenset()
     previous: Sequence[PreviousAttribute] = ()
     scan_filters: Mapping[str, Alternatives | None]
     start_filters: Mapping[str, Alternatives | None] | None = None
     measures: Mapping[str, Callable[[MatchSoFar], Value]]
     steps: Sequence[str] = ()
     warnings: Sequence[TopicWarning] = ()
+
+    def reject_text_order(self, text_numbers: Iterable[str]) -> None:
+        """Raise InvalidQueryError if the plan orders one of these string attributes, which hold numbers."""
+        for name in sorted(self.ordered_texts.intersection(text_numbers)):
+            raise InvalidQueryError(
+                f"The values of {name} are numbers in text, so their order is ambiguous. Write CAST({name} AS DOUBLE)"
+                " for the order of numbers with up to 15 digits. For that of text, declare the attribute as a string."
+            )
 
     def compute_values(self, row: Attributes) -> Mapping[str, object]:
         """Return the values of the result columns for a row that the operator emitted."""

@@ -20,6 +20,7 @@ from sharding.api.streams import ResultMetadata, StreamSnapshot
 from sharding.api.turns import Turns
 from sharding.errors import TimedOutError
 from sharding.services.column_gaps import find_gaps
+from sharding.topics.text_numbers import list_text_numbers
 from store.decoding.schema_cache import sort_schema_ids
 from store.errors import DamagedPackError, DamagedRunError
 from store.inspection.topic_warnings import TopicWarning
@@ -79,6 +80,8 @@ class CepQueryService:
                 name=name,
             )
             plan = await anyio.to_thread.run_sync(plan_query, query, limiter=self._planning)
+            for topic in filter(None, map(self._node.topics.find, query.topics)):
+                plan.reject_text_order(list_text_numbers(topic.configs, topic.schema))
             executor = HistoryExecutor(query, plan, selection, [one.scan_plan for one in snapshots], self._pool)
             used = list_used_columns(plan, selection)
             warnings = [one for snapshot in by_topic.values() for one in await snapshot.find_warnings(used)]

@@ -138,6 +138,26 @@ def list_attributes(trees: Iterable[ExpressionTree]) -> list[str]:
     return list(dict.fromkeys(part.name for part in parts if isinstance(part, Attribute | PreviousAttribute)))
 
 
+def find_ordered_texts(trees: Iterable[ExpressionTree]) -> frozenset[str]:
+    """Return the attributes whose text the expressions order."""
+    pending: list[ExpressionTree] = []
+    for part in (part for tree in trees for part in iter_subtrees(tree)):
+        is_inequality = isinstance(part, OperatorCall) and part.operator in {"<", "<=", ">", ">="}
+        is_extreme = isinstance(part, FunctionCall) and part.function in {"greatest", "least"}
+        if is_inequality or is_extreme:
+            pending += get_operands(part)
+    names: set[str] = set()
+    while pending:
+        operand = pending.pop()
+        if operand.kind is not AttributeType.STRING:
+            continue
+        if isinstance(operand, Attribute | PreviousAttribute):
+            names.add(operand.name)
+        else:
+            pending += get_operands(operand)
+    return frozenset(names)
+
+
 def list_previous(trees: Iterable[ExpressionTree]) -> list[PreviousAttribute]:
     parts = (part for tree in trees for part in iter_subtrees(tree))
     return list(dict.fromkeys(part for part in parts if isinstance(part, PreviousAttribute)))

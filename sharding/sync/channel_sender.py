@@ -41,6 +41,7 @@ from ..shards.read_barriers import try_skip_barriers, wait_for_barrier
 from ..streams.local_topics import StreamTopic
 from ..streams.schema_lookup import SchemaLookup
 from ..topics.configs import SYNC_SCHEMAS_MIN_FORMAT, get_int_config, has_events, is_compacted, syncs_schemas
+from ..topics.text_numbers import list_text_numbers
 from . import channel_rules as rules
 from .backlog import BacklogTimes, find_offset_within, measure_bytes
 from .delivery_slots import DeliverySlots
@@ -410,7 +411,9 @@ class ChannelSender:
         record_filter, schemas = None, self._context.schemas
         if where := self._destination.where:
             try:
-                record_filter = RecordFilter(where, StreamTopic.from_record(self._topic).schema, schemas.registered)
+                schema = StreamTopic.from_record(self._topic).schema
+                text_numbers = list_text_numbers(self._topic.configs, schema)
+                record_filter = RecordFilter(where, schema, schemas.registered, text_numbers)
             except InvalidQueryError as error:
                 raise _BlockedError(SyncCause.FILTER, f"The filter no longer fits the topic. {error}") from error
         partition = self._context.get_partition(self.topic_id, self.partition)

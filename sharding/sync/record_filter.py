@@ -2,10 +2,10 @@
 
 A query treats a value that it cannot read as null, and can be repeated once the schema is corrected. A record that is
 not sent may be lost for good. A comparison with an unreadable value therefore counts as true here, for a tombstone, a
-value that is not a document, and a mistyped attribute.
+value that is not a document, a mistyped attribute, and other text in a string that is compared as a number.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from typing import NamedTuple
 
 import numpy as np
@@ -16,6 +16,8 @@ from store.errors import InvalidQueryError
 from store.model.blocks import Block, BoolArray, Column, Int64Array
 from store.model.byte_spans import Spans
 from store.model.dictionaries import encode_spans, make_table
+from store.model.numeric_comparisons import NUMERIC_OPERATORS, try_parse_decimal
+from store.model.queries import iter_conditions
 from store.model.schema import Schema
 from store.model.where_parser import parse_where
 from store.runs.predicate_pushdown import KEY, LATE, TEXT, Conditions
@@ -45,9 +47,13 @@ class FilterResult(NamedTuple):
 class RecordFilter:
     """A compiled filter, for one thread at a time."""
 
-    def __init__(self, where: str, schema: Schema | None, registered: SchemaCache = NO_SCHEMAS) -> None:
-        """Raises: InvalidQueryError."""
-        self._conditions = conditions = Conditions(parse_where(where), schema)
+    def __init__(
+        self, where: str, schema: Schema | None, registered: SchemaCache = NO_SCHEMAS, text_numbers: Container[str] = ()
+    ) -> None:
+        """`text_numbers` has the string attributes that hold numbers. Raises: InvalidQueryError."""
+        filters = parse_where(where, text_numbers)
+        self._conditions = conditions = Conditions(filters, schema)
+        self._numeric = {part.attribute for part in iter_conditions(filters) if part.operator in NUMERIC_OPERATORS}
         if conditions.uses_lateness or conditions.search is not None:
             raise InvalidQueryError(f"The filter of a destination cannot use {LATE} or {TEXT}.")
         self._attributes = [name for name in conditions.names if name != KEY]
@@ -62,6 +68,9 @@ class RecordFilter:
                 return self._select_before_missing(decoder, records, partition)
             columns = {name: decoded.columns[name] for name in self._attributes}
             is_unreadable = self._find_unreadable(decoder, records, decoded)
+            for name in self._numeric:
+                columns[name], is_text = _replace_other_text(columns[name])
+                is_unreadable[:, self._attributes.index(name)] |= is_text
         if KEY in self._conditions.names:
             columns[KEY] = encode_spans(make_table(), [records.keys])
         partitions = np.full(len(records.offsets), partition, np.int32)
@@ -107,6 +116,18 @@ class RecordFilter:
                 mask = is_null & np.logical_or.reduce([is_undecodable, *decoded.is_mistyped.values()])
             masks.append(mask)
         return np.column_stack(masks)
+
+
+def _replace_other_text(column: Column) -> tuple[Column, BoolArray]:
+    """Return a column of strings that are all numbers, and a mask of the rows that had another text."""
+    strings = [*(column.dictionary or ())]
+    other_codes = [code for code, text in enumerate(strings) if try_parse_decimal(text) is None]
+    for code in other_codes:
+        strings[code] = "0"
+    is_text = np.isin(column.values, other_codes)
+    if column.is_null is not None:
+        is_text &= ~column.is_null
+    return Column(column.values, column.is_null, strings), is_text
 
 
 def _decode(decoder: AttributeDecoder, records: RecordColumns) -> DecodedAttributes:

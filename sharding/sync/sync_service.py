@@ -45,6 +45,7 @@ from ..streams.local_topics import StreamTopic
 from ..streams.time_services import TimeServices
 from ..topics.configs import is_restoring
 from ..topics.schemas_topic import is_managed
+from ..topics.text_numbers import list_text_numbers
 from .channel_control import CONTROL_CHANNEL, Action, ControlRequest, ControlResponse, describe_channel, serve_control
 from .channel_sender import SenderContext
 from .destination_rules import check_destination
@@ -137,10 +138,10 @@ class SyncService:
         check_destination(destination)
         found = await self._get_syncable(topic)
         if destination.where:
+            record = self._catalog.topics[found.topic_id.bytes]
+            schema = StreamTopic.from_record(record).schema
             try:
-                RecordFilter(
-                    destination.where, StreamTopic.from_record(self._catalog.topics[found.topic_id.bytes]).schema
-                )
+                RecordFilter(destination.where, schema, text_numbers=list_text_numbers(record.configs, schema))
             except InvalidQueryError as error:
                 raise InvalidConfigError(f"Invalid filter: {error}") from None
             if has_extended_syntax(destination.where) and not await self._formats.wait_for_format(SYNTAX_MIN_FORMAT):

@@ -117,3 +117,21 @@ async def test_windows_joins_and_patterns_keep_the_mark(tmp_path, query):
         await write_numbers(one)
         await one.define(query)
         assert one.node.topics.get("v").configs[TEXT_NUMBERS] == '["copy","n"]'
+
+
+async def test_a_pattern_orders_marked_strings_only_with_a_cast(tmp_path):
+    text = "SELECT * FROM {} MATCH_RECOGNIZE (ORDER BY _ts MEASURES LAST(n) AS n PATTERN (a b) DEFINE b AS {}) LIMIT 1"
+    async with view_node(tmp_path) as one:
+        client = await write_numbers(one)
+        for table, condition in (
+            ("p", "n > PREV(n)"),
+            ("p", "greatest(n, a.n) = n"),
+            ("(SELECT * FROM p WHERE n > '5')", "true"),
+        ):
+            with pytest.raises(InvalidQueryError, match="numbers in text"):
+                await one.query(text.format(table, condition))
+        assert await one.query(text.format("p", "CAST(n AS DOUBLE) > CAST(PREV(n) AS DOUBLE)")) == [("10.25",)]
+        assert await one.query(text.format("p", "plain < PREV(plain)")) == [("10.25",)]
+        steps = [{"step": "a", "where": "n > prev(n)"}]
+        response = await client.post("/api/v1/queries", {"topic": "p", "pattern": steps})
+        assert "numbers in text" in str(response.json())

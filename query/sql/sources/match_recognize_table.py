@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING
 from sharding.access.interfaces import Requester
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
+from sharding.topics.text_numbers import list_text_numbers
 from store.errors import InvalidQueryError
 from store.model.events import TimeRange
 from store.model.identifiers import unquote_name
+from store.model.queries import iter_conditions
 from store.model.schema import AttributeType
 from store.runs.format import attribute_field
 from store.runs.timestamp_units import with_time_unit
@@ -91,7 +93,16 @@ def plan_match(clause: MatchClause, node: NodeApi, requester: Requester | None, 
     query = CepQuery(topics=[name], attributes=attributes, asked=rows, by=by)
     events = f"the events where {clause.where}" if clause.where else "all events"
     description = f"PATTERN ({clause.pattern}) in {events} of {name}"
-    return PlannedMatch(name, query, plan_query(query), _select_events(clause.where, names), description)
+    plan, selection = plan_query(query), _select_events(clause.where, names)
+    text_numbers = list_text_numbers(topic.configs, topic.schema)
+    plan.reject_text_order(text_numbers)
+    for condition in iter_conditions(selection.conditions):
+        if condition.attribute in text_numbers and condition.operator in {"<", "<=", ">", ">="}:
+            raise InvalidQueryError(
+                f"The values of {condition.attribute} are numbers in text, so their order is ambiguous. Move the"
+                " comparison to DEFINE, and cast the attribute there."
+            )
+    return PlannedMatch(name, query, plan, selection, description)
 
 
 def _select_events(where: str, names: NameScope) -> EventSelection:

@@ -29,8 +29,18 @@ ROWS = [
     ],
 )
 def test_a_comparison_with_an_unreadable_value_is_true(where, expected):
-    found = locate_records(encode_batch(ROWS, base_offset=0))
+    assert select(RecordFilter(where, SCHEMA), ROWS) == expected
+
+
+def test_numbers_in_text_are_compared_as_numbers_and_other_text_is_kept():
+    values = [b'{"s": "9.5"}', b'{"s": "10"}', b'{"s": "4"}', b'{"s": "-"}', b"{}"]
+    rows = [Record(offset, 0, None, value) for offset, value in enumerate(values)]
+    assert select(RecordFilter("s > 5", SCHEMA, text_numbers=["s"]), rows) == [0, 1, 3]
+
+
+def select(record_filter, rows):
+    found = locate_records(encode_batch(rows, base_offset=0))
     records = RecordColumns(
         found.offsets, found.timestamps, found.key_spans(), found.value_spans(), found.header_spans()
     )
-    assert found.offsets[RecordFilter(where, SCHEMA).select(records, 0).is_selected].tolist() == expected
+    return found.offsets[record_filter.select(records, 0).is_selected].tolist()
