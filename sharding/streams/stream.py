@@ -105,6 +105,7 @@ class StreamFactory:
     missing_schemas: MissingSchemas
     writers: TopicWriters
     monitor: WarningMonitor
+    started_ms: int
 
     def open(self, topic: Topic) -> "TopicStream":
         """Return the query API for a topic. Raises: UnknownTopicError, NotReplicatedHereError."""
@@ -202,7 +203,14 @@ class TopicStream:
                 found.view.deleted_ends,
                 found.view.prefix if consistency.level is ConsistencyLevel.LINEARIZABLE else None,
                 lambda spans: self._streams.snapshots.compute(partial(find_deleted_times, found.view, spans)),
+                self._list_append_times,
             )
+
+    def _list_append_times(self) -> list[int]:
+        # The time of the last append is forgotten at a restart and at a change of leader.
+        unknown_ms = max(self._streams.started_ms, self._streams.progress.watched_since_ms)
+        chains = self._topics.shards_and_chains(self._local.topic)
+        return [chain.newest.last_append_ms or unknown_ms for _, chain in chains]
 
     def _narrow_span(self, span: TimeRange, conditions: Sequence[Filter]) -> TimeRange:
         """Apply the bounds on timestamp attributes that agree with the event time in the whole topic."""

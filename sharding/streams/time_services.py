@@ -242,6 +242,7 @@ class TimeServices:
         self._missing_schemas = MissingSchemas(topics, snapshots, self.rebuild_index)
         self._monitor = WarningMonitor(RecordSampler(snapshots), time.monotonic, node.now_ms, logger)
         self.streams = StreamFactory(
+            started_ms=node.now_ms(),
             topics=topics,
             indexes=self.indexes,
             progress=progress,

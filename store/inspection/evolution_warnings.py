@@ -4,7 +4,7 @@ Only versions of the same record type are compared, because a topic may have sev
 Protobuf has no aliases, so a message that may be a renamed one is compared too, and the user decides.
 """
 
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from itertools import chain
@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from ..decoding.outlines import Outline, TypeKind, Writer, find_inner_renames
 from ..decoding.resolution import Resolution, find_branch, is_bound_to, resolve, resolve_cases
+from ..decoding.table_versions import parse_avro_version
 from ..model.bindings import NULL, OTHER_TYPE, Binding
 from ..model.field_paths import FieldPath
 from ..model.fields import AttributeType, Field
@@ -23,6 +24,7 @@ from .topic_warnings import Problem, TopicWarning
 from .value_counts import list_affected
 
 LISTED_IDS_MAX: Final = 5
+_SOURCE_CHANGE: Final = "the source table has changed, so "
 
 
 class EvolutionWarning(NamedTuple):
@@ -66,6 +68,20 @@ def find_evolution_warnings(
                 yield found
             if field.kind is AttributeType.JSON and (found := _compare_contents(topic, schema, column, family)):
                 yield found
+
+
+def omit_source_changes(warnings: Iterable[TopicWarning]) -> list[TopicWarning]:
+    """Omit the warnings that some versions of a source table lack a column. `__latest` checks its own rows for that."""
+    return [warning for warning in warnings if not warning.cause.startswith(_SOURCE_CHANGE)]
+
+
+def _is_source_column(field: Field, roots: Iterable[Outline]) -> bool:
+    """Return whether a field is a whole column of a table in each of these types."""
+    versions = [None if root.siblings else parse_avro_version(root) for root in roots]
+    return all(
+        version is not None and version.name_column(field) and len(field.path.steps) == len(version.root) + 1
+        for version in versions
+    )
 
 
 def _list_renamed(field: Field, names: Sequence[str], roots: Sequence[Outline]) -> list[str]:
@@ -188,6 +204,9 @@ def _compare(
     causes = [_describe(field, then, has_types=is_type_change)] if wrong else []
     causes += [f"enum value {one} is {' or '.join(symbols[one])}" for one in [*symbols][:LISTED_IDS_MAX]]
     cause = to_printable(", and ".join(causes))
+    is_absence = bool(wrong) and not symbols and not any(new.is_found for _, _, new in wrong)
+    if is_absence and _is_source_column(field, roots.values()):
+        cause = _SOURCE_CHANGE + cause
     problem = "mistyped" if is_type_change else "missing"
     return _make_warning(topic, schema, column, affected, _Finding(problem, state, cause, advice, command), len(roots))
 

@@ -17,8 +17,10 @@ from typing import Any, Final, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from ..decoding.change_marks import ChangeMarks, mark_changes
 from ..decoding.key_spellings import KEY_HEADER, compile_form, list_key_texts, read_key
 from ..decoding.lenient_json import REGISTRY_PREFIX_BYTES
+from ..decoding.registry_framing import SCHEMA_ID_HEADERS
 from ..decoding.schema_cache import SchemaCache, SchemaId
 from ..encoding.arrow_buffers import find_nulls
 from ..errors import DamagedValueError, MissingSchemaError, UnreadableSchemaError
@@ -28,12 +30,14 @@ from ..model.block_merge import slice_block, take_rows
 from ..model.blocks import Block, BoolArray
 from ..model.dictionaries import add_strings, make_table
 from ..model.events import ALL_TIME
+from ..model.field_paths import RecordPart
 from ..model.queries import EventsQuery, Filter
 from ..model.sources import Source
 from ..packs.time_scan import PackSource
 from ..runs.format import ROW_GROUP_EVENTS, column_to_spans, to_int64
 from ..runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY, Conditions
 from ..runs.reader import RunFile
+from ..runs.run_records import RunRecords
 from ..runs.schema_evolution import EvolvedRun
 from .arrow_results import EventsStream
 from .block_access import scan_source_by_time
@@ -51,8 +55,18 @@ SORTED_COPIES: Final = 3
 REMEMBERED_BYTES_MAX: Final = 24 << 20
 PLACE: Final = np.dtype([("time_ms", "i8"), ("partition", "i4"), ("offset", "i8")])
 CANDIDATE: Final = np.dtype(
-    [("high", "u8"), ("low", "u8"), ("place", PLACE), ("is_deleted", "?"), ("is_chosen", "?"), ("is_conflict", "?")]
+    [
+        ("high", "u8"),
+        ("low", "u8"),
+        ("place", PLACE),
+        ("version", "u4"),
+        ("hints", "u1"),
+        ("is_deleted", "?"),
+        ("is_chosen", "?"),
+        ("is_conflict", "?"),
+    ]
 )
+"""`version`, `hints` and `is_deleted` are the record's `ChangeMarks`."""
 
 Rows = NDArray[np.void]
 
@@ -91,7 +105,7 @@ class KeyFacts:
 class KeyScan:
     """Reads the keys that meet some conditions. `facts` describes the records so far."""
 
-    columns: Sequence[str] = KEY, "_value"
+    columns: Sequence[str] = KEY, "_value", "_headers"
     cache_name = "_keys"
 
     def __init__(self, plan: ScanPlan, conditions: Sequence[Filter] = ()) -> None:
@@ -115,8 +129,8 @@ class KeyScan:
     def reduce(self, parts: Sequence[Rows]) -> Rows:
         """Return the last record of each key in each partition.
 
-        Each key's newest one is marked as chosen, unless it is a tombstone. Where several compete that are not all
-        tombstones, one is marked as a conflict.
+        Each key's newest one is marked as chosen, unless it is a deletion. Where several compete that are not all
+        deletions, one is marked as a conflict.
         """
         reserve_memory(SORTED_COPIES * sum(one.nbytes for one in parts))
         rows = concat_rows(parts)
@@ -162,7 +176,8 @@ class KeyScan:
 
     def _make_candidates(self, events: Block, arrays: Sequence[Any]) -> Rows:
         rows = np.zeros(len(events), CANDIDATE)
-        place, rows["is_deleted"] = rows["place"], to_int64(arrays[1].is_null())
+        rows["is_deleted"], rows["version"], rows["hints"] = mark_values(arrays[1], arrays[2])
+        place = rows["place"]
         place["time_ms"], place["partition"], place["offset"] = events.timestamps, events.partitions, events.offsets
         if (is_keyless := find_nulls(arrays[0])) is not None:
             self.facts.keyless_count += arrays[0].null_count
@@ -183,8 +198,6 @@ class ContentScan(KeyScan):
 
     The spellings of a content compete, instead of the partitions of a key.
     """
-
-    columns = (*KeyScan.columns, "_headers")
 
     def __init__(self, plan: ScanPlan, conditions: Sequence[Filter], registered: SchemaCache) -> None:
         super().__init__(plan, conditions)
@@ -231,6 +244,16 @@ class _HighestOffsets:
             self._offsets = np.pad(self._offsets, (0, len(self._slots)))
         np.maximum.at(self._offsets, slots, block.offsets)
         return (self._offsets[slots] == block.offsets) | (False if is_null is None else is_null)
+
+
+def mark_values(values: Any, headers: Any) -> ChangeMarks:  # noqa: ANN401 - Arrow arrays
+    import pyarrow as pa
+
+    schema_ids = None
+    if len(headers.values):
+        records = RunRecords(len(headers), lambda _: pa.chunked_array([headers]))
+        schema_ids = records.find_header(SCHEMA_ID_HEADERS[RecordPart.VALUE])
+    return mark_changes(column_to_spans(values), schema_ids)
 
 
 def digest_keys(keys: Sequence[bytes]) -> NDArray[np.uint64]:

@@ -1,4 +1,6 @@
-"""Reduces a topic to the last record of each key, in log order, without the keys that a tombstone has deleted.
+"""Reduces a topic to the last record of each key, in log order, without the deleted keys.
+
+A deletion is a tombstone, or Kafka Connect's envelope with a null payload.
 
 The result is a `ScanPlan` that has only those records, so every query runs on it unchanged, and its filters apply after
 the choice. Those on the key also apply before it, which has the same result.
@@ -25,6 +27,7 @@ from ..model.sources import Source
 from ..runs.format import str_to_key
 from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.predicates import IN, Predicate
+from .change_summary import ChangeSummary
 from .key_index import KeyIndex, sort_places, update_index
 from .key_probe import Probe, ProbeScan, can_probe
 from .key_scan import BUFFERED_MIN, CANDIDATE, PLACE, ContentScan, KeyFacts, KeyScan, Rows, digest_keys
@@ -60,6 +63,7 @@ class LatestRecords(NamedTuple):
     plan: ScanPlan
     facts: KeyFacts
     spread: Conflicts
+    changes: ChangeSummary
     make_content_scan: Callable[[SchemaCache], ContentScan]
     prefix: LogPrefix | None = None
 
@@ -106,11 +110,12 @@ def select_joined(
 
 def _select_scanned(scan: KeyScan, conditions: Sequence[Filter]) -> LatestRecords:
     plan = scan.plan
-    places, spread = _choose(_iter_buckets(scan))
+    places, spread, changes = _choose(_iter_buckets(scan), is_ordered=False)
     reserve_memory(2 * places.nbytes)
     places = places.take(sort_places(places))
     contents = partial(ContentScan, plan, conditions)
-    return LatestRecords(replace(plan, sources=[LatestSource(plan, places)]), scan.facts, spread, contents)
+    chosen = replace(plan, sources=[LatestSource(plan, places)])
+    return LatestRecords(chosen, scan.facts, spread, changes, contents)
 
 
 def _select_indexed(plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPrefix, index: KeyIndex) -> LatestRecords:
@@ -120,15 +125,16 @@ def _select_indexed(plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPre
     if conditions:
         rows, facts = _filter_keys(index, Conditions(conditions, None), open_source)
         contents = partial(ContentScan, replace(plan, sources=[open_source(rows["place"])]), ())
-    places, spread = _choose([rows])
+    places, spread, changes = _choose([rows], is_ordered=True)
     chosen = replace(plan, sources=[open_source(places)])
-    return LatestRecords(chosen, facts, spread, contents, None if conditions else prefix)
+    return LatestRecords(chosen, facts, spread, changes, contents, None if conditions else prefix)
 
 
-def _choose(parts: Iterable[Rows]) -> tuple[Rows, Conflicts]:
-    chosen, spread = list[Rows](), Conflicts()
+def _choose(parts: Iterable[Rows], *, is_ordered: bool) -> tuple[Rows, Conflicts, ChangeSummary]:
+    chosen, spread, changes = list[Rows](), Conflicts(), ChangeSummary()
     for rows in parts:
         spread = spread.add(rows)
+        changes.add(rows, is_ordered=is_ordered)
         chosen.append(rows["place"].view((np.void, PLACE.itemsize)).compress(rows["is_chosen"]))
         if sum(map(len, chosen)) > RESULT_KEYS_MAX:
             raise QueryTooLargeError(
@@ -136,7 +142,7 @@ def _choose(parts: Iterable[Rows]) -> tuple[Rows, Conflicts]:
                 " _key, or query the topic itself."
             )
     reserve_memory(sum(one.nbytes for one in chosen))
-    return np.concatenate(chosen).view(PLACE), spread
+    return np.concatenate(chosen).view(PLACE), spread, changes
 
 
 def _filter_keys(

@@ -11,7 +11,7 @@ from ..runs.columns import DecodedCache
 from ..runs.record_cache import RecordCache
 
 JOINED_KEY_BYTES: Final = 224
-"""A key takes 39 bytes in the index and more in each column, and the other caches may take most of the budget."""
+"""A key takes 44 bytes in the index and more in each column, and the other caches may take most of the budget."""
 
 
 class PrefixCache(RecordCache):

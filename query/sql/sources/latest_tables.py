@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from operator import gt
-from typing import Final
+from typing import Final, NamedTuple
 
 from sharding.api.materialized import QueryKind
 from sharding.api.node import NodeApi
@@ -23,11 +23,21 @@ from ..binding.statement import Statement
 from ..binding.table_names import LATEST_SUFFIX
 from ..engine.executor import StatementExecutor
 from ..pushdown.table_filters import TableFilters
+from .change_inspector import ChangeInspector
 from .join_probes import JoinProbes
 
 KEYLESS: Final = "the record has no key"
 EXPIRED: Final = "retention has removed its oldest records"
 _REWRITE: Final = "write the current rows to a new topic"
+
+
+class LatestTables(NamedTuple):
+    """The tables `__latest` of a statement, by name. Only those that may have a table's changes have an inspector."""
+
+    scans: Mapping[str, ScanPlan] = {}
+    inspectors: Mapping[str, ChangeInspector] = {}
+    warnings: Sequence[TopicWarning] = ()
+    """They concern omitted or stale rows, whichever columns the statement reads."""
 
 
 async def open_latest_tables(  # noqa: PLR0913 - a statement and its context
@@ -39,22 +49,23 @@ async def open_latest_tables(  # noqa: PLR0913 - a statement and its context
     now_ms: int,
     *,
     probes: JoinProbes | None = None,
-) -> tuple[dict[str, ScanPlan], list[TopicWarning]]:
-    """Return the events of each such table by its name in the statement, and warnings about omitted or stale rows.
-
-    `snapshots` has those of the topics, and they must cover all time. Only a step has `probes`.
-    """
+) -> LatestTables:
+    """`snapshots` has those of the topics, and they must cover all time. Only a step has `probes`."""
     if not statement.latest:
-        return {}, []
+        return LatestTables()
     found = await executor.run(lambda _: select_tables(statement, snapshots, filters, probes))
     scans = {name: found[statement.tables[name]].plan for name in statement.latest}
     warnings: list[TopicWarning] = []
+    inspectors: dict[str, ChangeInspector] = {}
     for topic, one in found.items():
-        first_ms = min(filters.get_span(name).first_ms for name in scans if statement.tables[name] == topic)
+        names = [name for name in scans if statement.tables[name] == topic]
+        if not one.changes.is_empty:
+            inspectors |= dict.fromkeys(names, ChangeInspector(node, topic, snapshots[topic], one))
+        first_ms = min(filters.get_span(name).first_ms for name in names)
         warnings += await find_latest_warnings(
             node, topic, snapshots[topic], one, executor, first_ms=first_ms, now_ms=now_ms
         )
-    return scans, warnings
+    return LatestTables(scans, inspectors, warnings)
 
 
 def select_tables(

@@ -20,10 +20,11 @@ from sharding.api.consistency import Finality
 from sharding.api.streams import StreamSnapshot
 from sharding.services.column_gaps import list_gap_warnings
 from sharding.topics.text_numbers import list_text_numbers
+from store.inspection.evolution_warnings import omit_source_changes
 from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning
-from store.model.events import ALL_TIME
-from store.query.latest_records import select_latest
+from store.model.events import ALL_TIME, TimeRange
+from store.query.latest_records import LatestRecords, select_latest
 from store.query.planner import ScanPlan
 
 from ...batched_result import BatchedResult
@@ -40,6 +41,8 @@ from ..pushdown.constants import Constants
 from ..pushdown.direct_queries import build_direct_plan, stream_rows, try_collect_rows
 from ..pushdown.plan_cache import DirectPlan
 from ..pushdown.plans import NotPushableError
+from ..sources.change_inspector import ChangeInspector
+from ..sources.change_uses import list_fields
 from ..sources.escaping_views import list_escape_advice
 from ..sources.fields.guess_losses import warn_of_lost_digits
 from ..sources.latest_tables import find_latest_warnings
@@ -231,8 +234,11 @@ async def _run_bound(
         hidden = await report_hidden_fields(request, plan.hidden, {plan.topic: snapshot}, spans, plan.is_postgresql)
         warnings = [*warnings, *hidden]
     if plan.is_latest:
-        scan, latest_warnings = await _select_latest(request, plan.topic, bound, snapshot)
-        warnings = [*latest_warnings, *warnings]
+        latest = await _select_latest(request, plan, bound, snapshot)
+        if latest is None:
+            return Declined.NO_PLAN
+        scan, latest_warnings = latest
+        warnings = [*latest_warnings, *omit_source_changes(warnings)]
 
     rows = try_collect_rows(plan, bound, scan)
     if rows is None:
@@ -247,15 +253,32 @@ async def _run_bound(
 
 
 async def _select_latest(
-    request: StatementRequest, topic: str, bound: BoundSelect, snapshot: StreamSnapshot
-) -> tuple[ScanPlan, list[TopicWarning]]:
-    """Return the last record of each key, and the warnings about omitted or stale rows."""
-    executor = request.executor
+    request: StatementRequest, plan: DirectPlan, bound: BoundSelect, snapshot: StreamSnapshot
+) -> tuple[ScanPlan, list[TopicWarning]] | None:
+    """Return the last record of each key, and the warnings about omitted or stale rows.
+
+    Return None if some differ from their source table, because only the statement's tree shows whether that matters.
+    """
+    executor, span = request.executor, bound.query.span
     latest = await executor.run(lambda _: select_latest(snapshot.scan_plan, bound.query.conditions, snapshot.prefix))
+    if await _has_changed_rows(request, plan, span, snapshot, latest):
+        return None
     warnings = await find_latest_warnings(
-        request.node, topic, snapshot, latest, executor, first_ms=bound.query.span.first_ms, now_ms=request.now_ms
+        request.node, plan.topic, snapshot, latest, executor, first_ms=span.first_ms, now_ms=request.now_ms
     )
     return latest.plan, warnings
+
+
+async def _has_changed_rows(
+    request: StatementRequest, plan: DirectPlan, span: TimeRange, snapshot: StreamSnapshot, latest: LatestRecords
+) -> bool:
+    if latest.changes.is_empty:
+        return False
+    schema = snapshot.scan_plan.schema
+    columns = plan.attributes if plan.attributes is not None or schema is None else schema.attributes
+    fields = [field for column in columns or () for field in list_fields(schema, column)]
+    inspector = ChangeInspector(request.node, plan.topic, snapshot, latest)
+    return await request.executor.run(lambda _: inspector.has_findings(fields, span))
 
 
 async def _start_in_thread(

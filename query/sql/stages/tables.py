@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from sharding.api.streams import StreamSnapshot
+from store.inspection.evolution_warnings import omit_source_changes
 from store.inspection.topic_warnings import TopicWarning
 from store.query.planner import ScanPlan
 
@@ -11,9 +12,10 @@ from ...patterns.service import list_used_columns
 from ..binding.statement import Statement
 from ..binding.tables import TopicTable
 from ..engine.executor import Table
+from ..sources.change_uses import ChangedTable, check_change_uses
 from ..sources.fields.guess_losses import warn_of_lost_digits
 from ..sources.join_probes import JoinProbes
-from ..sources.latest_tables import open_latest_tables
+from ..sources.latest_tables import LatestTables, open_latest_tables
 from ..sources.match_recognize_table import MatchTable
 from ..sources.views import ViewTable
 from .request import StatementRequest
@@ -49,10 +51,10 @@ async def open_tables(
     scans = {name: snapshots[name].scan_plan for name in resolved.schemas if name in snapshots}
     # A probe reads declared attributes, and knows only the forms of join that a materialized view allows.
     probes = JoinProbes(statement, resolved.binding, filters, dict(scans)) if is_step and not resolved.fields else None
-    latest_scans, latest_warnings = await open_latest_tables(
+    latest = await open_latest_tables(
         request.node, statement, stored, filters, request.executor, request.now_ms, probes=probes
     )
-    scans.update(latest_scans)
+    scans.update(latest.scans)
     if resolved.fields is not None:
         may_compute = not session.orders_quoted_numbers  # Their check needs all rows, and the statement as it is.
         for name, scan in scans.items():
@@ -66,7 +68,8 @@ async def open_tables(
         request.executor.cancel_on_interrupt(match_table)
         tables[name] = match_table
 
-    warnings = [*resolved.warnings, *latest_warnings, *await _find_warnings(resolved, sources, snapshots)]
+    warnings = [*resolved.warnings, *latest.warnings, *await _find_warnings(resolved, sources, snapshots)]
+    warnings += await _check_changes(request, resolved, latest)
     warnings += await _check_guesses(request, resolved, sources, is_step=is_step)
     for name in (*resolved.others, *resolved.schemas):
         if name not in tables:
@@ -110,8 +113,18 @@ async def _find_warnings(
         # An overlay brings its own warnings, so each distinct snapshot of the topic reports.
         distinct = {id(read): read for name, read in snapshots_by_table.items() if tables[name] == topic}
         for read in distinct.values() or [snapshot]:
-            warnings += await read.find_warnings(used)
+            found = await read.find_warnings(used)
+            warnings += omit_source_changes(found) if _reads_only_latest(resolved.statement, topic) else found
     return warnings
+
+
+async def _check_changes(
+    request: StatementRequest, resolved: ResolvedStatement, latest: LatestTables
+) -> list[TopicWarning]:
+    tables = {name: ChangedTable(inspector, resolved.schemas[name]) for name, inspector in latest.inspectors.items()}
+    if not tables:
+        return []
+    return await request.executor.run(lambda _: check_change_uses(resolved.binding, resolved.filters, tables))
 
 
 async def _check_guesses(
@@ -121,12 +134,16 @@ async def _check_guesses(
     warnings: list[TopicWarning] = []
     for topic, snapshot in sources.snapshots.items():
         used = _list_used_attributes(resolved, topic, snapshot)
-        tables = [name for name, read in statement.tables.items() if read == topic]
-        is_latest = bool(tables) and all(name in statement.latest for name in tables)
+        is_latest = _reads_only_latest(statement, topic)
         warnings += await warn_of_lost_digits(
             request.node, topic, snapshot, sources.spans[topic], used, is_latest=is_latest, is_step=is_step
         )
     return warnings
+
+
+def _reads_only_latest(statement: Statement, topic: str) -> bool:
+    tables = [name for name, read in statement.tables.items() if read == topic]
+    return bool(tables) and all(name in statement.latest for name in tables)
 
 
 def _list_used_attributes(resolved: ResolvedStatement, topic: str, snapshot: StreamSnapshot) -> Collection[str] | None:

@@ -11,7 +11,7 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError
-from store.inspection.evolution_warnings import find_evolution_warnings
+from store.inspection.evolution_warnings import find_evolution_warnings, omit_source_changes
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
 from store.model.field_paths import FieldPath
@@ -144,7 +144,7 @@ class FieldResolver:
         for topic, search in self._searches.items():
             if fields := self._list_topic_fields(topic):
                 sources = [one for name, one in self._sources if name == topic]
-                is_latest = all(one in self._rewritten.statement.latest for one in self._list_tables(topic))
+                is_latest = self._is_latest(topic)
                 if is_complete and (is_latest or (not search.is_verified and any(one.is_filtered for one in sources))):
                     search.decoder.faults.clear()  # The check of types has counted other records.
                     for source in sources:
@@ -298,6 +298,9 @@ class FieldResolver:
         columns = self._rewritten.columns.get(table, {})
         return {column: self._get_search(table).found[name].field for column, name in columns.items()}
 
+    def _is_latest(self, topic: str) -> bool:
+        return all(table in self._rewritten.statement.latest for table in self._list_tables(topic))
+
     def _list_tables(self, topic: str) -> list[str]:
         return [one for one in self._rewritten.columns if self._rewritten.statement.tables[one] == topic]
 
@@ -316,7 +319,8 @@ class FieldResolver:
         yield from iter_fault_warnings(search.decoder, fields, reported)
         yield from iter_spelling_warnings(search, self._list_used_names(topic))
         changes = find_evolution_warnings(topic, add_attributes(None, fields), search.decoder.load_roots())
-        yield from (change.warning for change in changes)
+        warnings = [change.warning for change in changes]
+        yield from omit_source_changes(warnings) if self._is_latest(topic) else warnings
 
     def _find_unknown(self, message: str) -> Reference | None:
         """Return the reference without a field that an error of DuckDB is about, if any."""

@@ -1,0 +1,258 @@
+"""Decides whether an additional row of a table, in which some columns are null, can change a statement's result. Pure.
+
+The row has no effect if a filter or a join rejects it, or if every aggregate ignores it. Any doubt counts as a change.
+"""
+
+from collections.abc import Collection, Iterator
+from typing import Final, cast
+
+from ..binding.bindings import Binding, Column, Join, Relation, Source
+from ..syntax.constant_times import get_arguments
+from ..syntax.expressions import (
+    NULL,
+    get_function,
+    get_integer,
+    is_aggregate,
+    is_constant,
+    is_grouped,
+    iter_expressions,
+)
+from ..syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
+from .filters import iter_conjuncts
+
+VISITS_MAX: Final = 1_000
+"""The number of sources through which a row is followed."""
+_STRICT_FUNCTIONS: Final = frozenset({
+    "!~~", "!~~*", "%", "*", "**", "+", "-", "->>", "/", "//", "^", "^@", "abs", "age", "btrim", "ceil", "ceiling",
+    "char_length", "contains", "date_diff", "date_part", "date_trunc", "datediff", "day", "dayofweek", "ends_with",
+    "epoch", "epoch_ms", "epoch_us", "exp", "floor", "hour", "json_extract", "json_extract_string", "left", "len",
+    "length", "ln", "log", "lower", "ltrim", "md5", "minute", "mod", "month", "octet_length", "pow", "power", "quarter",
+    "regexp_extract", "regexp_full_match", "regexp_matches", "regexp_replace", "replace", "right", "round", "rtrim",
+    "sign", "split_part", "sqrt", "starts_with", "strftime", "strlen", "strptime", "substr", "substring", "time_bucket",
+    "timezone", "to_char", "to_timestamp", "trim", "trunc", "upper", "week", "year", "~~", "~~*",
+})  # fmt: skip
+"""Functions that return null if any argument is null."""
+_NULL_IGNORING_AGGREGATES: Final = frozenset({
+    "any_value", "approx_count_distinct", "approx_quantile", "arg_max", "arg_min", "argmax", "argmin", "avg", "bit_and",
+    "bit_or", "bit_xor", "bool_and", "bool_or", "corr", "count", "count_if", "countif", "covar_pop", "covar_samp",
+    "favg", "fsum", "geomean", "group_concat", "histogram", "kurtosis", "listagg", "mad", "max", "max_by", "mean",
+    "median", "min", "min_by", "mode", "product", "quantile", "quantile_cont", "quantile_disc", "regr_intercept",
+    "regr_r2", "regr_slope", "skewness", "stddev", "stddev_pop", "stddev_samp", "string_agg", "sum", "var_pop",
+    "var_samp", "variance",
+})  # fmt: skip
+_NULL_SAFE_COMPARISONS: Final = frozenset(("COMPARE_DISTINCT_FROM", "COMPARE_NOT_DISTINCT_FROM"))
+_STRICT_IN_FIRST_CHILD: Final = frozenset(("ARRAY_EXTRACT", "COMPARE_IN", "COMPARE_NOT_IN", "OPERATOR_NOT"))
+_REJECTED_SIDES: Final = {"INNER": (0, 1), "SEMI": (0, 1), "LEFT": (1,), "ANTI": (1,), "RIGHT": (0,)}
+"""For each type of join, the sides whose rows vanish if they match nothing."""
+
+
+def may_change_result(binding: Binding, source: Source, null_columns: Collection[Column]) -> bool:
+    """`null_columns` are those columns of the `source` that are null in the row."""
+    pending = [(source, frozenset(null_columns))]
+    for _ in range(VISITS_MAX):
+        if not pending:
+            return False
+        row = _NullRow(binding, *pending.pop())
+        if row.vanishes():
+            continue
+        if not row.is_passed_on():
+            return True
+        readers = _find_readers(binding, row.query, row.list_null_results())
+        if readers is None:
+            return True
+        pending += readers
+    return True
+
+
+def _find_readers(
+    binding: Binding, query: Relation, nulls: frozenset[Column]
+) -> list[tuple[Source, frozenset[Column]]] | None:
+    """Return the sources that get a result row, with their null columns, or None if the row is used in another way."""
+    if query.readers:
+        return [(reader, _inherit_nulls(reader.columns.values(), nulls)) for reader in query.readers]
+    for outer in binding.queries:
+        if query in outer.operands:
+            is_plain_union = get_text(outer.node, "setop_type") == "UNION" and not _selects_rows(outer)
+            return _find_readers(binding, outer, _inherit_nulls(outer.columns, nulls)) if is_plain_union else None
+        for condition in iter_conjuncts(outer.node):
+            is_own = get_node(get_node(condition, "subquery"), "node") is query.node
+            if is_own and condition.get("subquery_type") == "ANY" and nulls.issuperset(query.columns):
+                return []  # A null makes IN unknown instead of false, which WHERE treats alike.
+    return None
+
+
+def _inherit_nulls(columns: Collection[Column], nulls: frozenset[Column]) -> frozenset[Column]:
+    return frozenset(column for column in columns if not nulls.isdisjoint(column.inputs))
+
+
+def _selects_rows(query: Relation) -> bool:
+    """Return whether one row can displace another, as with LIMIT."""
+    for modifier in get_nodes(query.node, "modifiers"):
+        if (
+            get_text(modifier, "type") not in {"ORDER_MODIFIER", "DISTINCT_MODIFIER"}
+            or "distinct_on_targets" in modifier
+        ):
+            return True
+    return "sample" in query.node
+
+
+class _NullRow:
+    """The row of one source in the SELECT that reads it."""
+
+    def __init__(self, binding: Binding, source: Source, nulls: frozenset[Column]) -> None:
+        self.query: Final = source.reader
+        self._binding = binding
+        self._source = source
+        self._nulls = nulls
+        self._aggregates = [node for node in self.query.expressions if is_aggregate(node)]
+
+    def vanishes(self) -> bool:
+        node = self.query.node
+        if any(map(self._is_rejected_by, self.query.joins)) or self._rejects(get_node(node, "where_clause")):
+            return True
+        if self._equals_unmatched_row():
+            return True
+        has_groups = any(True for _ in self._iter_group_keys())
+        if self._aggregates and not has_groups:
+            return all(map(self._is_ignored_by, self._aggregates))
+        return self._has_own_group() and self._rejects(get_node(node, "having"))
+
+    def is_passed_on(self) -> bool:
+        """Return whether the row changes only result rows of the SELECT that have its nulls."""
+        if "select_list" not in self.query.node or _selects_rows(self.query):
+            return False
+        if any(node["class"] == "WINDOW" for node in self.query.expressions):
+            return False
+        if not self._source.is_filterable:  # It may replace the unmatched row of an outer join.
+            return False
+        return self._has_own_group() if self._aggregates or is_grouped(self.query.node) else True
+
+    def list_null_results(self) -> frozenset[Column]:
+        return frozenset(filter(self._is_null_column, self.query.columns))
+
+    # Groups and joins
+
+    def _iter_group_keys(self) -> Iterator[Json]:
+        node = self.query.node
+        yield from get_nodes(node, "group_expressions")
+        if node.get("aggregate_handling") == "FORCE_AGGREGATES":  # GROUP BY ALL
+            for item in get_nodes(node, "select_list"):
+                if not is_constant(item) and not self._has_aggregate(item):
+                    yield item
+
+    def _has_aggregate(self, item: Json) -> bool:
+        inside = {id(node) for node in iter_expressions(item)}
+        return any(id(node) in inside for node in self._aggregates)
+
+    def _has_own_group(self) -> bool:
+        """Return whether the row belongs only to a group with a null key."""
+        has_one_grouping = len(cast("list[object]", self.query.node.get("group_sets", []))) <= 1
+        return has_one_grouping and any(map(self._is_null, self._iter_group_keys()))
+
+    def _is_rejected_by(self, join: Join) -> bool:
+        sides = _REJECTED_SIDES.get(get_text(join.node, "join_type"), ())
+        if not any(self._source in (join.left, join.right)[side] for side in sides):
+            return False
+        compared = (*join.using, *join.partners)
+        return any(map(self._is_null_column, compared)) or self._rejects(get_node(join.node, "condition"))
+
+    def _equals_unmatched_row(self) -> bool:
+        """Return whether a LEFT JOIN on the key gives the same nulls with and without the row."""
+        for join in self.query.joins:
+            condition = get_node(join.node, "condition")
+            if join.node.get("join_type") != "LEFT" or [*join.right] != [self._source]:
+                continue
+            sides = [self._binding.list_inputs(get_node(condition, side)) for side in ("left", "right")]
+            is_key = (all(map(self._is_own_key, columns)) and columns for columns in (*sides, join.using))
+            if (condition and condition.get("type") != "COMPARE_EQUAL") or not any(is_key):
+                return False
+            in_condition = {id(node) for node in walk(condition)}
+            read = [column for node, column in self._binding.columns.items() if node not in in_condition]
+            read += [source for result in self.query.columns for source in result.inputs]
+            read += [column for _, source in self._binding.whole_rows for column in source.columns.values()]
+            read += self._binding.receivers.values()
+            return all(column in self._nulls for column in read if column.source is self._source)
+        return False
+
+    def _is_own_key(self, column: Column) -> bool:
+        return column.source is self._source and column.stored is not None and column.stored.stored == "_key"
+
+    # Expressions
+
+    def _is_ignored_by(self, aggregate: Json) -> bool:
+        if self._rejects(get_node(aggregate, "filter")):
+            return True
+        function, arguments = get_function(aggregate), get_arguments(aggregate)
+        if function not in _NULL_IGNORING_AGGREGATES or not arguments:
+            return False
+        if function in {"count_if", "countif"} and self._rejects(arguments[0]):
+            return True
+        if function == "sum" and get_integer(self._choose_branch(arguments[0])) == 0:
+            return True
+        return self._is_null(arguments[0])
+
+    def _rejects(self, condition: Json) -> bool:
+        """Return whether a condition is false or null for the row."""
+        kind, children = condition.get("type"), get_nodes(condition, "children")
+        if kind == "CONJUNCTION_AND":
+            return any(map(self._rejects, children))
+        if kind == "CONJUNCTION_OR":
+            return all(map(self._rejects, children))
+        if kind == "OPERATOR_IS_NOT_NULL":
+            return self._is_null(children[0])
+        if kind == "OPERATOR_NOT" and children[0].get("type") == "OPERATOR_IS_NULL":
+            return self._is_null(get_nodes(children[0], "children")[0])
+        if kind == "COMPARE_NOT_DISTINCT_FROM":  # `IS TRUE` has this form.
+            right = get_node(condition, "right")
+            return (
+                right.get("class") == "CONSTANT"
+                and not self._is_null(right)
+                and self._is_null(get_node(condition, "left"))
+            )
+        if condition.get("subquery_type") == "ANY":
+            return self._is_null(get_node(condition, "child"))
+        return bool(condition) and self._is_null(condition)
+
+    def _choose_branch(self, expression: Json) -> Json:
+        """Return the part of a CASE or a `coalesce` that is its value for the row, or else the expression itself."""
+        if expression.get("class") == "CASE":
+            checks = get_nodes(expression, "case_checks")
+            open_checks = [check for check in checks if not self._rejects(get_node(check, "when_expr"))]
+            if not open_checks:
+                return self._choose_branch(get_node(expression, "else_expr") or NULL)
+        if expression.get("type") == "OPERATOR_COALESCE":
+            operands = [operand for operand in get_nodes(expression, "children") if not self._is_null(operand)]
+            if not operands or operands[0].get("class") == "CONSTANT":
+                return operands[0] if operands else NULL
+        return expression
+
+    def _is_null(self, expression: Json) -> bool:
+        column = self._binding.results.get(id(expression)) or self._binding.columns.get(id(expression))
+        if column is not None:
+            # A scalar subquery may give another row's value.
+            return expression["class"] != "SUBQUERY" and self._is_null_column(column)
+        expression = self._choose_branch(expression)
+        kind = expression.get("class")
+        if kind == "CONSTANT":
+            return get_node(expression, "literal").get("kind") == "NULL_LITERAL"
+        if kind in {"CAST", "COLLATE"}:
+            return self._is_null(get_node(expression, "child"))
+        if kind == "BETWEEN":
+            return self._is_null(get_node(expression, "input"))
+        if kind == "COMPARISON" and expression["type"] not in _NULL_SAFE_COMPARISONS:
+            return self._is_null(get_node(expression, "left")) or self._is_null(get_node(expression, "right"))
+        if expression.get("type") in _STRICT_IN_FIRST_CHILD:
+            return self._is_null(get_nodes(expression, "children")[0])
+        function, arguments = get_function(expression), get_arguments(expression)
+        if function == "nullif":
+            return self._is_null(arguments[0])
+        return function in _STRICT_FUNCTIONS and any(map(self._is_null, arguments))
+
+    def _is_null_column(self, column: Column) -> bool:
+        if column in self._nulls:
+            return True
+        if column.source is not None:
+            return False
+        if column.inputs:
+            return all(map(self._is_null_column, column.inputs))
+        return column.expression is not None and self._is_null(column.expression)
