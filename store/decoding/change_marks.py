@@ -5,9 +5,10 @@ A deletion and a version are exact. A hint only says that the value has certain 
 Sources: `JsonConverter.toConnectData` in Kafka, and `UnchangedToastedPlaceholder.java` in Debezium.
 """
 
+import re
 from base64 import b64encode
 from hashlib import md5
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 from uuid import UUID
 from zlib import crc32
 
@@ -60,16 +61,17 @@ class _Envelope(msgspec.Struct, gc=False, forbid_unknown_fields=True):
 
 _ENVELOPE_DECODER: Final = msgspec.json.Decoder(_Envelope)
 _NULL: Final = msgspec.Raw(b"null")
+_NULL_PAYLOAD: Final = re.compile(rb"[ \t\r\n]*null[ \t\r\n]*\}[ \t\r\n]*")
 
 
 def mark_changes(values: Spans, schema_id_headers: Spans | None) -> ChangeMarks:
     count = len(values.starts)
     marks = ChangeMarks(values.starts < 0, np.zeros(count, np.uint32), np.zeros(count, np.uint8))
-    _mark_envelopes(values, marks)
+    payloads = _mark_envelopes(values, marks)
     for text in JSON_PLACEHOLDERS:
-        marks.hints[values.find_text(text.encode())] |= PLACEHOLDER_HINT
+        marks.hints[payloads.find_text(text.encode())] |= PLACEHOLDER_HINT
     for text in _JSON_DELETIONS:
-        marks.hints[values.find_text(text)] |= DELETION_EVENT_HINT
+        marks.hints[payloads.find_text(text)] |= DELETION_EVENT_HINT
 
     for frame, rows in group_by_frame(values, schema_id_headers, np.arange(count)).items():
         marks.versions[rows] = _hash_version(str(frame.schema_id).encode())
@@ -87,13 +89,35 @@ def read_envelope_schema(value: bytes) -> bytes | None:
     return None if envelope is None else bytes(envelope.schema)
 
 
-def _mark_envelopes(values: Spans, marks: ChangeMarks) -> None:
+def _mark_envelopes(values: Spans, marks: ChangeMarks) -> Spans:
+    """Mark the versions and deletions of Connect's envelopes, and return the values without their schemas.
+
+    The schema is most of such a value, and usually that of the previous one, so it is compared instead of parsed.
+    """
     rows = np.flatnonzero(values.find_text(b'"schema"'))
-    for row, value in zip(rows.tolist(), take_spans(values, rows).to_list(), strict=True):
-        envelope = _parse_envelope(value or b"")
-        if envelope is not None:
-            marks.versions[row] = _hash_version(envelope.schema)
-            marks.is_deleted[row] = envelope.payload == _NULL and _is_connect_schema(envelope.schema)
+    starts = values.starts.copy()
+    head = b""
+    version, is_from_connect = NO_VERSION, False
+    for row, value in zip(rows.tolist(), cast("list[bytes]", take_spans(values, rows).to_list()), strict=True):
+        if head and value.startswith(head):
+            is_null = _NULL_PAYLOAD.fullmatch(value, len(head)) is not None
+        else:
+            envelope = _parse_envelope(value)
+            if envelope is None:
+                continue
+            head = _find_head(value, envelope)
+            version, is_from_connect = _hash_version(bytes(envelope.schema)), _is_connect_schema(envelope.schema)
+            is_null = envelope.payload == _NULL
+        marks.versions[row] = version
+        marks.is_deleted[row] = is_null and is_from_connect
+        starts[row] += len(head)
+    return Spans(values.data, starts, values.ends)
+
+
+def _find_head(value: bytes, envelope: _Envelope) -> bytes:
+    """Return the bytes before the payload, or none unless it ends the envelope as the converter writes that."""
+    tail = b'"payload":' + bytes(envelope.payload) + b"}"
+    return value[: len(value) - len(envelope.payload) - 1] if value.endswith(tail) else b""
 
 
 def _parse_envelope(value: bytes) -> _Envelope | None:
@@ -115,5 +139,5 @@ def _is_connect_schema(schema: msgspec.Raw) -> bool:
     return True
 
 
-def _hash_version(schema: bytes | msgspec.Raw) -> int:
-    return crc32(memoryview(schema)) or 1  # pyright: ignore[reportArgumentType] - Raw is a buffer
+def _hash_version(schema: bytes) -> int:
+    return crc32(schema) or 1
