@@ -160,12 +160,14 @@ def test_a_sample_of_generated_statements_gives_the_results_of_their_literals(no
 @pytest.mark.evidence
 @pytest.mark.parametrize(("name", "dialect"), CLIENTS)
 @pytest.mark.parametrize(("seed", "count"), list_rounds("STATEMENTS", 2_000, round_size=500))
+@pytest.mark.timeout(900)
 def test_generated_statements_give_the_results_of_their_literals(node, name, dialect, seed, count):
     check(compare_with_literals(node, name, dialect, generate(seed, count)), REJECTED_SHARES_MAX[name])
 
 
 @pytest.mark.evidence
 @pytest.mark.parametrize(("seed", "count"), list_rounds("STATEMENTS", 2_000, round_size=500))
+@pytest.mark.timeout(900)
 def test_generated_statements_with_parameters_give_the_results_of_postgresql(node, seed, count):
     with run_postgresql() as (port, _), open_postgresql(port) as server, open_client("psycopg", *node) as client:
         client.run("SET postgres_dialect = postgresql")
