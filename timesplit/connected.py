@@ -165,8 +165,14 @@ class _RemoteNode:
             )
         )
 
-    def propose(self, topic: str) -> Proposal:
-        return msgspec.json.decode(self._request("GET", f"{_make_topic_path(topic)}/proposal"), type=Proposal)
+    def propose(self, topic: str, *, omits_metadata: bool) -> Proposal:
+        body = self._request(
+            "GET", f"{_make_topic_path(topic)}/proposal", {"metadata": "false"} if omits_metadata else None
+        )
+        proposal = msgspec.json.decode(body, type=Proposal)
+        if omits_metadata and not proposal.omits_metadata:
+            raise InvalidRequestError("The node's release does not know metadata=False. Upgrade it, or omit that.")
+        return proposal
 
     def delete_topic(self, name: str) -> None:
         self._request("DELETE", _make_topic_path(name))

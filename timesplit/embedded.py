@@ -207,8 +207,8 @@ class _EmbeddedNode:
     def alter_topic(self, name: str, changes: TopicChanges) -> Topic:
         return self._call(lambda: self._core.alter_topic(name, changes))
 
-    def propose(self, topic: str) -> Proposal:
-        return self._call(lambda: self._core.propose(topic))
+    def propose(self, topic: str, *, omits_metadata: bool) -> Proposal:
+        return self._call(lambda: self._core.propose(topic, omits_metadata=omits_metadata))
 
     def delete_topic(self, name: str) -> None:
         self._call(lambda: self._core.node.topic_admin.delete_topic(name))
@@ -298,8 +298,8 @@ class _Core:
     async def stream(self, topic: str) -> StreamApi:
         return await open_stream(self.node, topic)
 
-    async def propose(self, topic: str) -> Proposal:
-        return await (await self.stream(topic)).propose()
+    async def propose(self, topic: str, *, omits_metadata: bool) -> Proposal:
+        return await (await self.stream(topic)).propose(omits_metadata=omits_metadata)
 
     async def watermark(self, topic: str) -> WatermarkDescription:
         return await (await self.stream(topic)).describe_watermark()

@@ -14,7 +14,7 @@ from typing import Any, Final
 import pyarrow as pa
 from google.protobuf.message import Message
 
-from query.sql.binding.information_schema import CATALOG, SCHEMA, list_columns
+from query.sql.binding.information_schema import BASE_TABLE, CATALOG, SCHEMA, get_table_type, list_columns
 from query.sql.binding.result_schema import table_schema
 from sharding.api.topics import Topic
 
@@ -26,9 +26,8 @@ from .protocol import flight_sql_pb2 as pb
 from .sql_info import build_sql_info
 from .sql_types import build_type_info
 
-TABLE: Final = "BASE TABLE"
 TABLE_ALIAS: Final = "TABLE"
-"""An alias of `TABLE` that many clients use in their table type filter."""
+"""An alias of `BASE_TABLE` that many clients use in their table type filter."""
 REQUIRED_COLUMNS: Final = frozenset(("_ts", "_partition", "_offset"))
 
 
@@ -77,7 +76,8 @@ def run_metadata_command(
         case pb.CommandGetDbSchemas():
             return _make_table(_SCHEMAS, [(CATALOG, SCHEMA)] if _matches_schema(command) else [])
         case pb.CommandGetTableTypes():
-            return _make_table(_TABLE_TYPES, [(TABLE,)])
+            types = {BASE_TABLE, *(get_table_type(name, topic) for name, topic in topics.items())}
+            return _make_table(_TABLE_TYPES, [(one,) for one in sorted(types)])
         case pb.CommandGetTables():
             return _list_tables(command, topics, client)
         case pb.CommandGetPrimaryKeys():  # A topic has no constraints.
@@ -95,12 +95,14 @@ def _make_table(schema: pa.Schema, rows: Sequence[Sequence[object]]) -> pa.Table
 
 
 def _list_tables(command: pb.CommandGetTables, topics: Mapping[str, Topic], client: ClientProfile) -> pa.Table:
-    types = {one.upper() for one in command.table_types}
-    if not _matches_schema(command) or (types and not types & {TABLE, TABLE_ALIAS}):
+    types = {BASE_TABLE if one.upper() == TABLE_ALIAS else one.upper() for one in command.table_types}
+    if not _matches_schema(command):
         topics = {}
+    if types:
+        topics = {name: topic for name, topic in topics.items() if get_table_type(name, topic) in types}
     pattern = command.table_name_filter_pattern if command.HasField("table_name_filter_pattern") else "%"
     matching = sorted(name for name in topics if matches(pattern, name))
-    tables = _make_table(_TABLES, [(CATALOG, SCHEMA, name, TABLE) for name in matching])
+    tables = _make_table(_TABLES, [(CATALOG, SCHEMA, name, get_table_type(name, topics[name])) for name in matching])
     if not command.include_schema:
         return tables
     schemas = pa.array([announce_schema(_describe_table(one, topics[one]), client) for one in matching], pa.binary())

@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 
 from query.batched_result import BatchedResult
 from query.sql.binding.current_tables import list_current_tables
-from query.sql.binding.information_schema import list_readable_topics
+from query.sql.binding.information_schema import list_change_tables, list_readable_topics
 from query.sql.binding.result_schema import Parameters
 from query.sql.service import SqlService
 from query.sql.stages.request import name_parameters
@@ -77,7 +77,7 @@ class FlightSql:
         """Execute a command and return its result. Raises FlightError and the errors of `SqlService.query`."""
         if not isinstance(request, QueryCommand):
             topics = list_readable_topics(self.node, requester)
-            topics |= list_current_tables(self.node, topics)
+            topics |= list_current_tables(self.node, topics) | list_change_tables(self.node, topics)
             table = await anyio.to_thread.run_sync(run_metadata_command, request, topics, self.version, client)
             return FlightResult(table.schema, _iter_batches(table))
         text, values = _parse_statement(request)

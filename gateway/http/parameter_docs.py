@@ -47,6 +47,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "ip": "An IP address. An empty value selects the default quota for addresses.",
     "key": "Return only records with this key.",
     "limit": "The maximum number of rows to return.",
+    "metadata": "With false, Debezium's metadata is not proposed. Only the row's columns and op are.",
     "mixed": "Columns with mixed types, in which values that do not match the type are kept as text.",
     "name": "The name of the resource or file.",
     "offset": "The first offset of the range.",
@@ -85,7 +86,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     ),
 }
 BOOLEAN_PARAMETERS: Final = frozenset(
-    ("discard_unsent", "follow", "part", "positions", "redirect", "sealed", "strict", "text_numbers")
+    ("discard_unsent", "follow", "metadata", "part", "positions", "redirect", "sealed", "strict", "text_numbers")
 )
 CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     **FILE_CHOICES,

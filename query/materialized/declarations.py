@@ -56,6 +56,10 @@ class _TopicsPreview:
     committed: TopicsApi
     changes: Mapping[str, _Change]
 
+    @property
+    def change_count(self) -> int:
+        return self.committed.change_count
+
     def all(self) -> list[Topic]:
         return [self.get(one.name) for one in self.committed.all()]
 
@@ -201,7 +205,8 @@ class FieldDeclarations:
 
     def _iter_changes(self, source: str) -> Iterator[TopicWarning]:
         for name, (before, after, declared) in self._changes.items():
-            cause = "declared " + (", ".join(f"{key} as {text}" for key, text in declared.items()) or "no attribute")
+            attributes = ", ".join(f"{key} as {text}" for key, text in declared.items())
+            cause = f"declared {attributes}" if declared else "made the topic a stream"
             sentences = [f"The statement has {cause} in topic {name!r}."] if declared else []
             command = None
             if configs.makes_runs(after.configs) and not configs.has_events(before.configs):

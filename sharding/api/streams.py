@@ -319,8 +319,8 @@ class StreamApi(Protocol):
         """
         ...
 
-    async def propose(self) -> Proposal:
-        """Propose further attributes and a time field from the newest records."""
+    async def propose(self, *, omits_metadata: bool = False) -> Proposal:
+        """Propose further attributes and a time field from the newest records, or none for Debezium's metadata."""
         ...
 
     async def survey_time(self, path: str, time_format: str) -> TimeSurvey:

@@ -112,6 +112,11 @@ class TopicRetention:
 class TopicsApi(Protocol):
     """Topic lookup in this node's replica of the catalog."""
 
+    @property
+    def change_count(self) -> int:
+        """A number that changes whenever a topic is created, changed or deleted. It is local to this node."""
+        ...
+
     def all(self) -> list[Topic]:
         """Return all topics, sorted by name and without views."""
         ...

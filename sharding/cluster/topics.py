@@ -22,6 +22,10 @@ class TopicCache:
         self._view_names: dict[UUID, str] = {}
         self._view_names_as_of = -1
 
+    @property
+    def change_count(self) -> int:
+        return self._catalog.topic_change_count
+
     def all(self) -> list[Topic]:
         return [self._get_topic(record) for record in self._catalog.topics_by_name()]
 

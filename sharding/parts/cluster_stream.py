@@ -262,11 +262,12 @@ class ClusterStream(TopicStream):
         stream = super() if self._is_local() else self._with_spread_samples()
         return await stream.bind_attributes(schema, keys)
 
-    async def propose(self) -> Proposal:
+    async def propose(self, *, omits_metadata: bool = False) -> Proposal:
         if self._is_local():
-            return await super().propose()
-        if self._status.is_spread(self._local):
-            return await self._with_spread_samples().propose()
+            return await super().propose(omits_metadata=omits_metadata)
+        # A request for a proposal has no options, so with one, this node fetches the sample instead.
+        if omits_metadata or self._status.is_spread(self._local):
+            return await self._with_spread_samples().propose(omits_metadata=omits_metadata)
         return await self._read_status(StatusKind.PROPOSAL, Proposal)
 
     async def survey_time(self, path: str, time_format: str) -> TimeSurvey:

@@ -299,6 +299,9 @@ class LocalTopics:
 
     # Catalog records.
 
+    def may_use(self, data_format: int) -> bool:
+        return self._node.may_use(data_format)
+
     async def catalog_barrier(self) -> None:
         """Wait until this node has applied all catalog changes committed before the call. Raises: NotLeaderError."""
         await self._node.catalog_barrier()

@@ -54,7 +54,7 @@ from ..files.registry import Pin
 from ..shards.event_time_rules import EventTimeRule
 from ..shards.shard_state import Chain
 from ..shards.write_split import WriteSplit
-from ..topics.configs import apply_config_changes
+from ..topics.configs import LATEST_LISTED, LATEST_LISTED_MIN_FORMAT, apply_config_changes
 from ..topics.materialized_rules import check_not_derived
 from ..topics.text_numbers import parse_text_numbers
 from .arrival_waiters import wait_for_records, wait_for_tick
@@ -400,16 +400,19 @@ class TopicStream:
         source = self._local, self._streams.monitor.sampler
         return await self._streams.writers.bind(self.topic.name, schema, keys, source)
 
-    async def propose(self) -> Proposal:
+    async def propose(self, *, omits_metadata: bool = False) -> Proposal:
         await self._try_catch_up()
         configs = self.topic.configs
         needs_time = not configs.get("event.time.path") and configs.get("message.timestamp.type") != "LogAppendTime"
+        may_list_latest = LATEST_LISTED not in configs and not self.topic.is_materialized
         work = partial(
             propose,
             self.topic.name,
             self.schema,
             may_index=not self._local.topic.is_compacted,
+            may_list_latest=may_list_latest and self._topics.may_use(LATEST_LISTED_MIN_FORMAT),
             needs_time=needs_time,
+            omits_metadata=omits_metadata,
             marked=parse_text_numbers(configs),
         )
         return await self._streams.monitor.sampler.analyze(self._local, PROPOSAL_RECORDS, work)

@@ -118,6 +118,7 @@ BINDINGS: Final = "schema.bindings"
 """Keeps the syntax of data format 8 out of the setting `schema`, which earlier clients parse."""
 GUESSED: Final = "schema.guessed"
 TEXT_NUMBERS: Final = "schema.text.numbers"
+LATEST_LISTED: Final = "sql.latest.listed"
 SUMMED: Final = "schema.guessed.summed"
 WIDENED: Final = "schema.guessed.widened"
 
@@ -478,6 +479,11 @@ _TIMESPLIT_SETTINGS = (
         "Whether old events are written to Parquet files. The default is true with a schema or views, and otherwise"
         " false, because the files double CPU and disk usage.",
     ),
+    TopicSetting(
+        LATEST_LISTED, "boolean", None, _check_boolean, True,
+        "Whether SQL catalogs list the table TOPIC.__latest. By default, they do if the attributes are those of"
+        " Debezium's events, and PostgreSQL's catalog also does for a compacted topic.",
+    ),
     _flag(
         ICEBERG, "false",
         "Whether the topic has an Iceberg table that follows its uploaded Parquet files. It needs remote storage.",
@@ -528,6 +534,7 @@ RECOVERY_MS_MIN_FORMAT: Final = 7
 SERIES_MIN_FORMAT: Final = 9
 DEFERRED_RETENTION_MIN_FORMAT: Final = 10
 TEXT_NUMBERS_MIN_FORMAT: Final = 10
+LATEST_LISTED_MIN_FORMAT: Final = 10
 SYNC_SCHEMAS_MIN_FORMAT: Final = 8
 HEADER_IDS_MIN_FORMAT: Final = 7
 """The data format of schema ids in headers. Older nodes do not decode them, and cannot read a GUID in a manifest."""
@@ -555,6 +562,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     DEFERRED_RETENTION: DEFERRED_RETENTION_MIN_FORMAT,
     GUESSED: 10,
     TEXT_NUMBERS: TEXT_NUMBERS_MIN_FORMAT,
+    LATEST_LISTED: LATEST_LISTED_MIN_FORMAT,
     SUMMED: 10,
     WIDENED: 10,
     "remote.copy.lag.ms": 9,

@@ -17,8 +17,9 @@ class StatedType:
     """A field's type. The types of a recursive schema form a cycle.
 
     `kind` is JSON for records, maps and lists, and None if each value states its own type, as in line protocol. `name`
-    is that of the logical type, if there is one. `unit`, `is_lenient` and `is_logical` are as in `Field`. `may_round`
-    marks a decimal that can have more digits than a double keeps. `element` is the type of the items of a list or map.
+    is that of the logical type, or of a record of Avro or Connect. `unit`, `is_lenient` and `is_logical` are as in
+    `Field`. `may_round` marks a decimal that can have more digits than a double keeps. `element` is the type of the
+    items of a list or map.
     """
 
     kind: AttributeType | None

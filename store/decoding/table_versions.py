@@ -14,7 +14,7 @@ from .resolution import resolve
 AFTER: Final = "after"
 _EVENT_MEMBERS: Final = frozenset((AFTER, "op", "source"))
 """The members of Debezium's change event. Without them, the record is the row itself."""
-_ROW_SUFFIX: Final = "Value"
+ROW_SUFFIX: Final = "Value"
 """The end of the name that Debezium gives the row of a relational table."""
 _CONNECT_PROPERTY: Final = '"connect.name"'
 
@@ -85,14 +85,14 @@ def parse_avro_version(outline: Outline, schema_text: str = "") -> TableVersion 
         rows = [branch for branch in members[AFTER].list_types() if branch.kind is TypeKind.RECORD]
         return TableVersion((AFTER,), _list_avro_columns(rows[0]), outline) if rows else None
     columns = _list_avro_columns(outline)
-    is_from_debezium = outline.tag.endswith(f".{_ROW_SUFFIX}")
+    is_from_debezium = outline.tag.endswith(f".{ROW_SUFFIX}")
     is_table = is_from_debezium or (_CONNECT_PROPERTY in schema_text and _is_table(outline.tag, columns))
     return TableVersion((), columns, outline) if is_table else None
 
 
 def _is_table(name: str, columns: Mapping[str, SourceColumn]) -> bool:
     """A connector for documents infers each record's schema, so there an absent field says nothing about the others."""
-    return name.endswith(_ROW_SUFFIX) or not all(column.is_optional for column in columns.values())
+    return name.endswith(ROW_SUFFIX) or not all(column.is_optional for column in columns.values())
 
 
 def _list_avro_columns(row: Outline) -> dict[str, SourceColumn]:

@@ -4,6 +4,7 @@
 - Any other missing value gives one if the record has the field under another spelling, or if over half of the values
   are missing. Tombstones never count. Explicit nulls are the producer's intent, so they count only if no record has a
   value. The same holds for absent fields of line protocol, where each measurement has its own.
+- Explicit nulls never count in the changes of a table, or in a field that a schema of Avro or Connect states.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,9 +16,10 @@ from msgspec.structs import replace
 
 from ..decoding.faults import Fault, split_key
 from ..model.blocks import BoolArray
-from ..model.field_paths import RecordPart
+from ..model.field_paths import FieldPath, RecordPart
 from ..model.schema import Schema
 from .causes import CauseKind, diagnose
+from .change_records import find_layout
 from .documents import to_printable
 from .fault_reports import REPORTS, advise, choose_name, diagnose_fault, list_columns, name_subject, read_documents
 from .fix_commands import fix_command, topics_command
@@ -109,6 +111,7 @@ class _Inspector:
         )
         if cause.fix is None:
             is_intended = has_values and (cause.kind is CauseKind.NULL or self._schema.reads_lines)
+            is_intended |= cause.kind is CauseKind.NULL and self._is_nullable(field.path, rows[index])
             if is_intended or count <= MISSING_SHARE_MAX * len(self._sample):
                 return None
             if has_values:
@@ -123,6 +126,12 @@ class _Inspector:
         warning = self._make_warning((problem, "is missing"), name, count, rows[index], cause.text, advice, command)
         # Null is the right value of a field that a record does not have in any form.
         return replace(warning, affects_result=cause.fix is not None or cause.kind is CauseKind.UNREADABLE)
+
+    def _is_nullable(self, path: FieldPath, row: int) -> bool:
+        layout = find_layout(self._sample, row)
+        if layout is None or path.part is not RecordPart.VALUE:
+            return False
+        return layout.is_change if layout.stated is None else layout.stated.find_descendant(path.steps) is not None
 
     def _make_warning(  # noqa: PLR0913, PLR0917 - the parts of a warning
         self, report: tuple[Problem, str], name: str, count: int, row: int, cause: str, advice: str, command: str | None

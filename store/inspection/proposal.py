@@ -11,13 +11,14 @@ import msgspec
 from ..decoding.decode_failures import NEEDS_LINE_FORMAT
 from ..decoding.stated_types import NUMBERS, OWN_TYPES
 from ..errors import InvalidSchemaError
-from ..model.declarations import expand_names, implied_path
+from ..model.declarations import Declaration, expand_names, implied_path
 from ..model.field_paths import FieldPath, RecordPart
 from ..model.fields import AttributeType, Field
 from ..model.schema import ATTRIBUTE_COUNT_MAX, Schema
 from ..model.time_formats import TimeFormat, infer_time_format
 from ..model.timestamps import parse_timestamp_ms
 from .causes import Unreadable
+from .change_records import RecordLayout, are_change_fields, find_newest_layout
 from .column_facts import LONG_DECIMAL, CellKind, ColumnFacts
 from .column_types import choose_declaration, is_text_for_numbers
 from .documents import as_number, is_declarable, to_printable
@@ -65,6 +66,7 @@ _LONG_DECIMAL: Final = re.compile(LONG_DECIMAL)
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]{1,3})?")
 _DECODED_FIELDS_MAX: Final = 32
 _PROPOSAL_RULES: Final = replace(SAMPLE_RULES, zeros_are_doubles=True, leading_zeros_are_codes=True)
+_LATEST_OPTIONS: Final = ("--config", "sql.latest.listed=true")
 _TEXT_SUFFIX: Final = "_text"
 _DATE_CHARACTERS: Final = len("2026-01-05")
 
@@ -106,7 +108,9 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     the limit on attributes or whose names cannot be declared. `unreadable` counts the values that could not be decoded,
     and `unreadable_cause` explains the last one. `notes` say where values may be rounded or omitted. `index` is a
     suggestion for a topic without indexes, which `command` leaves out because of its cost. `text_numbers` names the
-    attributes that are strings although their fields have numbers.
+    attributes that are strings although their fields have numbers. `lists_latest` says that the records are changes of
+    a table, and that catalogs list `__latest` only with the setting `sql.latest.listed`. `omits_metadata` confirms that
+    Debezium's metadata was left out on request.
     """
 
     sampled: int
@@ -120,15 +124,19 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     index: ProposedIndex | None = None
     text_numbers: tuple[str, ...] = ()
+    lists_latest: bool = False
+    omits_metadata: bool = False
 
 
-def propose(
+def propose(  # noqa: PLR0913 - the topic's facts and the request's options
     topic: str,
     schema: Schema | None,
     sample: Sample,
     *,
     needs_time: bool = True,
     may_index: bool = True,
+    may_list_latest: bool = False,
+    omits_metadata: bool = False,
     marked: Collection[str] = (),
 ) -> Proposal:
     """Propose the attributes that `schema` lacks and, with `needs_time`, a time field.
@@ -140,16 +148,22 @@ def propose(
     if format_options:
         sample = sample.as_lines()
     unreadable = [one for one in map(sample.read, rows) if isinstance(one, Unreadable)]
-    found = [one for one in find_fields(sample) if one.values and _FAUST_METADATA not in one.field.path.steps]
-    found = _refine_numbers(sample, found)
+    layout = find_newest_layout(sample)
+    found = _refine_numbers(sample, _list_candidates(sample, layout))
+    metadata = {one.field.path for one in found if layout is not None and layout.is_metadata(one.field.path)}
+    wanted = [one for one in found if not (omits_metadata and one.field.path in metadata)]
     headers = [_read_header(sample, rows, name) for name in _CLOUD_EVENT_ATTRIBUTES]
     header_fields = [FoundField(Field(AttributeType.STRING, path), values) for path, values in headers if values]
-    attributes, omitted = _name_attributes(schema, [*found, *header_fields])
+    attributes, omitted = _name_attributes(schema, [*wanted, *header_fields], metadata)
     options = [*format_options]
     options += [word for one in attributes for word in ("--attribute", f"{one.name}={one.declaration}")]
     text_numbers = _list_text_numbers(attributes, found)
     mark_options = format_text_number_options({*marked, *text_numbers}) if text_numbers else []
     options += mark_options
+    is_change = layout is not None and layout.is_change
+    lists_latest = may_list_latest and is_change and not _declares_changes(schema, attributes)
+    if lists_latest:
+        options += _LATEST_OPTIONS
     time = None
     if (
         needs_time
@@ -176,6 +190,8 @@ def propose(
         if may_index
         else None,
         text_numbers=text_numbers,
+        lists_latest=lists_latest,
+        omits_metadata=omits_metadata,
     )
 
 
@@ -188,6 +204,31 @@ def needs_line_format(sample: Sample) -> bool:
     """Return whether most values are line protocol, although the sample does not read them as that."""
     documents = [document for row in range(len(sample)) if (document := sample.read(row)) is not None]
     return 2 * documents.count(Unreadable(NEEDS_LINE_FORMAT)) > len(documents)
+
+
+def _list_candidates(sample: Sample, layout: RecordLayout | None) -> list[FoundField]:
+    """Return the fields that have had a value, and the columns of the row whose type a schema states."""
+    candidates: list[FoundField] = []
+    for found in find_fields(sample):
+        path = found.field.path
+        # A record that is still whole here is recursive. With a value, its members would be proposed instead.
+        has_type = found.stated is not None and found.stated.kind is not None and not found.stated.members
+        is_column = has_type and layout is not None and layout.stated is not None and layout.is_in_row(path)
+        if not (found.values or is_column) or _FAUST_METADATA in path.steps:
+            continue
+        if layout is not None and layout.is_snapshot_state(path) and found.field.kind is not AttributeType.STRING:
+            # Nearly all values of a snapshot are "true", but later ones are words such as "last" or "incremental".
+            candidates.append(found._replace(field=_as_text(found.field)))
+        else:
+            candidates.append(found)
+    return candidates
+
+
+def _declares_changes(schema: Schema | None, attributes: Sequence[ProposedAttribute]) -> bool:
+    paths = [] if schema is None else [schema.field(column).path for column in schema.attributes]
+    added = expand_names({one.name: one.declaration for one in attributes})
+    paths += [Declaration.parse(name, text).to_field(name).path for name, text in added.items()]
+    return are_change_fields(paths)
 
 
 def _propose_index(
@@ -337,8 +378,13 @@ def _find_header_time(sample: Sample, rows: Sequence[int]) -> tuple[FieldPath, T
     return _choose_time([FoundField(guess_field(path, values), values)], len(rows)) if values else None
 
 
-def _name_attributes(schema: Schema | None, found: Sequence[FoundField]) -> tuple[list[ProposedAttribute], int]:
-    """Return the fields that the schema does not read as attributes, and the number that cannot become one."""
+def _name_attributes(
+    schema: Schema | None, found: Sequence[FoundField], metadata: Collection[FieldPath]
+) -> tuple[list[ProposedAttribute], int]:
+    """Return the fields that the schema does not read as attributes, and the number that cannot become one.
+
+    At the limit on attributes, `metadata` is left out first, and then the rarest fields.
+    """
     names = set[str]() if schema is None else set(schema.members)
     declared = [] if schema is None else [*map(schema.field, list_decoded(schema))]
     paths = {"": {one.path for one in declared}, _TEXT_SUFFIX: {one.path for one in declared if one.kind.is_text}}
@@ -361,7 +407,8 @@ def _name_attributes(schema: Schema | None, found: Sequence[FoundField]) -> tupl
             attributes.append(ProposedAttribute(name, declaration, count))
         else:
             omitted += 1
-    frequent = set(sorted(attributes, key=lambda one: -one.count)[:room])
+    metadata_names = {*map(_choose_name, metadata)}
+    frequent = set(sorted(attributes, key=lambda one: (one.name in metadata_names, -one.count))[:room])
     return [one for one in attributes if one in frequent], omitted + len(attributes) - len(frequent)
 
 

@@ -92,7 +92,7 @@ def _convert_avro(declared: object, namespace: str, named: dict[str, StatedType]
     elif VARIABLE_SCALE_DECIMAL in (full_name, schema.get("connect.name")):
         found = make_decimal(VARIABLE_SCALE_DECIMAL, None, is_logical=True)
     else:
-        found = named[full_name] = StatedType(AttributeType.JSON)
+        found = named[full_name] = StatedType(AttributeType.JSON, full_name)
         for one in filter(None, map(as_object, as_list(schema.get("fields")) or ())):
             found.members[str(one.get("name"))] = _convert_avro(one.get("type"), namespace, named)
     if full_name:

@@ -476,6 +476,10 @@ class FakeService:
 
 
 class FakeTopics(FakeService):
+    @property
+    def change_count(self) -> int:
+        return hash(tuple(map(repr, self.all())))
+
     def all(self) -> list[Topic]:
         return sorted((t for t in self._node.topics_by_name.values() if not t.is_view), key=lambda topic: topic.name)
 

@@ -135,7 +135,7 @@ class FakeStream:
     async def survey_time(self, path: str, time_format: str) -> TimeSurvey:
         return TimeSurvey(sampled=0)
 
-    async def propose(self) -> Proposal:
+    async def propose(self, *, omits_metadata: bool = False) -> Proposal:
         self._record(None)
         return propose(self.topic.name, None, Sample([SampledRecord(0, Record(0, 5, None, b'{"a": 1}'))]))
 

@@ -6,6 +6,7 @@ from typing import cast
 
 import click
 
+from sharding.topics.configs import LATEST_LISTED
 from sharding.topics.deferred_retention import confirm_attributes
 from sharding.topics.text_numbers import add_text_numbers, describe_unmarked
 
@@ -23,14 +24,23 @@ from .topic_retention import show_keep_command, show_retention
     "--apply",
     "should_apply",
     is_flag=True,
-    help="Add the attributes, and set value.format if needed. The event time is left unchanged.",
+    help="Add the attributes, and the settings that they need. The event time is left unchanged.",
+)
+@click.option(
+    "--no-metadata",
+    "omits_metadata",
+    is_flag=True,
+    help="For Debezium's changes, propose only the row's columns and op, without before, source and the times.",
 )
 @node_options
-def command(topic: str, address: NodeTarget, *, should_apply: bool, is_json: bool) -> None:
+def command(topic: str, address: NodeTarget, *, should_apply: bool, omits_metadata: bool, is_json: bool) -> None:
     """Suggest attributes and a time field from a topic's newest records."""
     client = NodeClient(address)
-    found = client.request_object("GET", make_path("topics", topic, "proposal"))
-    is_applied = should_apply and bool(found["attributes"] or found.get("value_format"))
+    query = {"metadata": "false"} if omits_metadata else None
+    found = client.request_object("GET", make_path("topics", topic, "proposal"), query=query)
+    if omits_metadata and not found.get("omits_metadata"):
+        raise click.ClickException("The node's release does not know --no-metadata. Upgrade it, or omit the option.")
+    is_applied = should_apply and bool(found["attributes"] or _list_settings(found))
     description: Row = _apply_proposal(client, topic, found) if should_apply else {}
     if should_apply and found.get("text_numbers"):
         _mark_text_numbers(client, topic, description, cast("list[str]", found["text_numbers"]))
@@ -56,12 +66,19 @@ def command(topic: str, address: NodeTarget, *, should_apply: bool, is_json: boo
     check_topic(client, topic)
 
 
-def _apply_proposal(client: NodeClient, topic: str, proposal: Row) -> Row:
-    """Change the topic as proposed, and return its description."""
-    path = make_path("topics", topic)
+def _list_settings(proposal: Row) -> dict[str, object]:
     configs: dict[str, object] = {}
     if proposal.get("value_format"):
         configs["value.format"] = proposal["value_format"]
+    if proposal.get("lists_latest"):
+        configs[LATEST_LISTED] = "true"
+    return configs
+
+
+def _apply_proposal(client: NodeClient, topic: str, proposal: Row) -> Row:
+    """Change the topic as proposed, and return its description."""
+    path = make_path("topics", topic)
+    configs = _list_settings(proposal)
     schema = {attribute["name"]: attribute["declaration"] for attribute in get_rows(proposal, "attributes")}
     if schema:
         return client.request_object("PATCH", path, body={"schema": schema, "configs": configs})
@@ -93,6 +110,8 @@ def _show_proposal(topic: str, found: Row, *, is_applied: bool) -> None:
         click.echo(f"The newest records of topic {topic} have no further fields that could be attributes.")
     if value_format := found.get("value_format"):
         click.echo(f"The values are InfluxDB line protocol, which needs the setting value.format={value_format}.")
+    if found.get("lists_latest"):
+        click.echo(f"The records are changes of a table. With {LATEST_LISTED}=true, catalogs list {topic}.__latest.")
     if time is not None:
         click.echo(f"The field {time['path']} looks like the event time (format {time['format']}).")
     if (index := cast("Row | None", found.get("index"))) is not None:
@@ -101,8 +120,8 @@ def _show_proposal(topic: str, found: Row, *, is_applied: bool) -> None:
             f" of its values. {index['cost']} To add it, run: {index['command']}"
         )
     if is_applied:
-        if value_format:
-            click.echo(f"Set value.format={value_format} on topic {topic}.")
+        for name, value in _list_settings(found).items():
+            click.echo(f"Set {name}={value} on topic {topic}.")
         if attributes:
             click.echo(f"Added the attributes to topic {topic}.")
         if time is not None:

@@ -21,7 +21,7 @@ from sharding.services.alter_topic import TopicChanges
 from sharding.services.insert_lateness import Lateness, read_event_times
 from sharding.services.inserts import Outcome, Stored, list_failures
 from sharding.topics.batch_builder import NewRecord
-from sharding.topics.configs import TEXT_NUMBERS, has_events
+from sharding.topics.configs import LATEST_LISTED, TEXT_NUMBERS, has_events
 from sharding.topics.deferred_retention import confirm_attributes
 from sharding.topics.text_numbers import add_text_numbers, describe_unmarked, mark_text_numbers
 from store.errors import InvalidSchemaError, StoreError
@@ -86,7 +86,7 @@ class DatabaseNode(Protocol):
     def topics(self) -> list[Topic]: ...
     def alter_topic(self, name: str, changes: TopicChanges) -> Topic: ...
     def delete_topic(self, name: str) -> None: ...
-    def propose(self, topic: str) -> Proposal: ...
+    def propose(self, topic: str, *, omits_metadata: bool) -> Proposal: ...
     def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> tuple[list[Outcome], int]:
         """Return the outcomes, and the number of records that are late."""
         ...
@@ -243,21 +243,24 @@ class Database:
             return self._mark_text_numbers(name, declared.text_numbers)
         return changed
 
-    def propose(self, topic: str, *, apply: bool = False) -> Proposal:
+    def propose(self, topic: str, *, apply: bool = False, metadata: bool = True) -> Proposal:
         """Propose the attributes that a topic lacks, and a time field, from its newest records.
 
             database.propose("clicks", apply=True)
 
-        With `apply`, the attributes are added, and `value.format` is set if they need it. The event time is left
-        unchanged.
+        With `apply`, the attributes are added, and `value.format` and `sql.latest.listed` are set if they need it. The
+        event time is left unchanged. With `metadata=False`, only the row's columns and `op` are proposed for
+        Debezium's changes.
 
         Raises UnknownTopicError or InvalidSchemaError.
         """
-        proposal = self._node.propose(_check_topic_name(topic))
+        proposal = self._node.propose(_check_topic_name(topic), omits_metadata=not metadata)
         schema = {one.name: one.declaration for one in proposal.attributes}
         configs: dict[str, str | None] = {}
         if proposal.value_format is not None:
             configs["value.format"] = proposal.value_format
+        if proposal.lists_latest:
+            configs[LATEST_LISTED] = "true"
         if apply and not schema:
             configs |= confirm_attributes(self._node.topic(topic).configs)
         if apply and (schema or configs):

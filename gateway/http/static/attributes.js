@@ -45,7 +45,10 @@ export class AttributePicker {
       const applySchema = async () => {
         const requested = Object.fromEntries([...schema].filter(([, type]) => type));
         try {
-          const { configs } = await callApi(path, { method: "PATCH", body: { schema: requested, configs: proposal.value_format ? { "value.format": proposal.value_format } : {} } });
+          const settings = {};
+          if (proposal.value_format) settings["value.format"] = proposal.value_format;
+          if (proposal.lists_latest) settings["sql.latest.listed"] = "true";
+          const { configs } = await callApi(path, { method: "PATCH", body: { schema: requested, configs: settings } });
           const marked = proposal.text_numbers.filter((name) => schema.get(name).startsWith("string"));
           if (marked.length) await callApi(path, { method: "PATCH", body: { configs: { [TEXT_NUMBERS]: JSON.stringify([...JSON.parse(configs[TEXT_NUMBERS] ?? "[]"), ...marked]) } } });
           updateView({});

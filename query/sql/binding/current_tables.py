@@ -45,10 +45,11 @@ def authorize_current(node: NodeApi, name: str, requester: Requester | None) -> 
 
 def list_current_tables(node: NodeApi, readable: Mapping[str, Topic]) -> dict[str, Topic]:
     """Return the tables that a reader of these topics can query, each with its view."""
+    definitions = node.materialized.list_definitions()
     return {
-        name + CURRENT_SUFFIX: readable[name]
-        for name in node.materialized.list_definitions()
-        if name in readable and node.topics.find(name + CURRENT_SUFFIX) is None
+        name + CURRENT_SUFFIX: topic
+        for name, topic in readable.items()
+        if name in definitions and node.topics.find(name + CURRENT_SUFFIX) is None
         if all(
             one.query.kind != QueryKind.PATTERN and {*one.topics} <= readable.keys() for one in _list_chain(node, name)
         )

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
+from sharding.topics.change_topics import is_change_topic
 from store.runs.format import run_schema
 
 from .tables import COLUMNS, deduplicate_names
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 CATALOG: Final = "timesplit"
 SCHEMA: Final = "main"
 LATEST_SUFFIX: Final = ".__latest"
+BASE_TABLE: Final = "BASE TABLE"
+VIEW: Final = "VIEW"
 SQL_TYPES: Final = {
     "int32": "INTEGER",
     "int64": "BIGINT",
@@ -43,16 +46,32 @@ def list_readable_topics(node: NodeApi, requester: Requester | None) -> dict[str
     }
 
 
+def list_change_tables(node: NodeApi, readable: Mapping[str, Topic]) -> dict[str, Topic]:
+    """Return the `__latest` table of each topic of changes, unless a topic has that name."""
+    return {
+        name + LATEST_SUFFIX: topic
+        for name, topic in readable.items()
+        if is_change_topic(topic) and not topic.is_internal and node.topics.find(name + LATEST_SUFFIX) is None
+    }
+
+
+def get_table_type(name: str, topic: Topic) -> str:
+    return VIEW if name == topic.name + LATEST_SUFFIX else BASE_TABLE
+
+
 def build_listing(name: str, topics: Mapping[str, Topic]) -> "pa.Table":
-    """Build the table `name`, which is `information_schema.tables` or `information_schema.columns`."""
+    """Build the table `name`, which is `information_schema.tables` or `information_schema.columns`.
+
+    `topics` is keyed by table names.
+    """
     import pyarrow as pa
 
     if name.endswith(".tables"):
-        tables = [(CATALOG, SCHEMA, topic.name, "BASE TABLE") for topic in topics.values()]
+        tables = [(CATALOG, SCHEMA, table, get_table_type(table, topic)) for table, topic in sorted(topics.items())]
         return _make_table(["table_catalog", "table_schema", "table_name", "table_type"], tables, [pa.string()] * 4)
     columns = [
-        (CATALOG, SCHEMA, topic.name, column, position, kind)
-        for topic in topics.values()
+        (CATALOG, SCHEMA, table, column, position, kind)
+        for table, topic in sorted(topics.items())
         for position, (column, kind) in enumerate(list_columns(topic), 1)
     ]
     names = ["table_catalog", "table_schema", "table_name", "column_name", "ordinal_position", "data_type"]

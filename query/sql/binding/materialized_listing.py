@@ -3,7 +3,7 @@
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 MATERIALIZED_VIEWS: Final = "information_schema.materialized_views"
 
 
-def list_view_queries(node: NodeApi, readable: Container[str]) -> dict[str, str | None]:
+def list_view_queries(node: NodeApi, readable: Collection[str]) -> dict[str, str | None]:
     """Return the query of each readable materialized view, or None for one that reads an unreadable topic."""
     definitions = node.materialized.list_definitions()
     return {
-        name: one.text if all(topic in readable for topic in one.topics) else None
-        for name, one in definitions.items()
-        if name in readable
+        name: definitions[name].text if all(topic in readable for topic in definitions[name].topics) else None
+        for name in readable
+        if name in definitions
     }
 
 

@@ -17,6 +17,7 @@ from ...patterns.worker_pool import HistoryWorkerPool
 from ..binding.overlays import Overlay
 from ..binding.postgres.dialect import PostgresDialect
 from ..binding.result_schema import Parameters
+from ..binding.table_index import TableIndex
 from ..engine.executor import StatementExecutor
 from ..engine.lifecycle import SqlEngine
 from ..engine.parser import SqlParser
@@ -42,6 +43,7 @@ class SqlContext:
     hidden_fields: HiddenFields
     widener: AttributeWidener
     sandboxes: Sandboxes
+    table_index: TableIndex
     turns: Turns
 
 
@@ -55,6 +57,7 @@ def make_sql_context(node: NodeApi, engine: SqlEngine, pattern_workers: HistoryW
         hidden_fields=HiddenFields(node),
         widener=AttributeWidener(node),
         sandboxes=Sandboxes(node),
+        table_index=TableIndex(node),
         turns=Turns(engine.settings.statements_max),
     )
 

@@ -13,13 +13,15 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from sharding.api.topics import Topic
 from sharding.topics.text_numbers import list_text_numbers
 
-from ..binding.information_schema import build_listing, list_readable_topics
+from ..binding.information_schema import build_listing, list_change_tables, list_readable_topics
+from ..binding.listing_scope import find_listing_scope
 from ..binding.materialized_listing import MATERIALIZED_VIEWS, build_view_listing
-from ..binding.postgres.catalog import open_catalog
+from ..binding.postgres.catalog import Catalog, open_catalog
 from ..binding.postgres.macros import define_macros
-from ..binding.statement import is_listing
+from ..binding.statement import Statement, is_listing
 from ..binding.view_columns import list_date_columns
 from ..passes.local_times import reject_shifted_dates
 from ..passes.text_order import find_ordered_attributes, watch_shapes
@@ -122,7 +124,7 @@ async def _open_listings(
 
     # A macro has the catalog's rows in its text, so it needs them even to be bound.
     needs_topics = has_rows or bool(resolved.macros)
-    topics = list_readable_topics(request.node, request.requester) if needs_topics else {}
+    topics = await _list_needed_topics(request, statement) if needs_topics else {}
     catalog = None
     if request.dialect is not None:
         catalog = open_catalog(request.node, request.dialect, topics, statement.tree)
@@ -136,5 +138,16 @@ async def _open_listings(
         elif catalog is not None:
             builders[name] = partial(catalog.build_table, listing)
         else:
-            builders[name] = partial(build_listing, listing, topics)
+            builders[name] = partial(build_listing, listing, topics | list_change_tables(request.node, topics))
     return builders
+
+
+async def _list_needed_topics(request: StatementRequest, statement: Statement) -> dict[str, Topic]:
+    """Return the readable topics, or only those whose rows in the listings can affect the statement."""
+    empty_tables = () if request.dialect is None else Catalog(request.dialect, {}).list_empty_tables()
+    scope = await request.executor.run(
+        lambda _: find_listing_scope(statement.tree, statement.tables, empty_tables, request.inputs)
+    )
+    if scope is None:
+        return list_readable_topics(request.node, request.requester)
+    return request.context.table_index.list_readable_topics(scope, request.requester)

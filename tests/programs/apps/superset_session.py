@@ -62,4 +62,13 @@ charts = call("chart/data", {"datasource": {"id": dataset, "type": "table"}, "qu
 results["chart"], results["five minutes"] = ([[*row.values()] for row in one["data"]] for one in charts)
 plan = call("sqllab/execute/", lab | {"sql": f"EXPLAIN {charts[0]['query']}"})["data"]
 results["is pushed down"] = "windows of 86400000 ms" in str(plan)
+latest = {"database": database, "schema": "public", "table_name": "shop.public.orders.__latest"}
+amount = total | {"column": {"column_name": "payload.after.amount"}, "label": "amount"}
+body = {
+    "datasource": {"id": call("dataset/", latest)["id"], "type": "table"},
+    "queries": [{"metrics": ["count", amount]}],
+}
+results["current rows"] = call("chart/data", body)["result"][0]["data"]
+table = call(f"database/{database}/table_metadata/?name={latest['table_name']}&schema=public")
+results["current columns"] = {one["name"]: one["type"] for one in table["columns"] if one["name"][0] != "_"}
 print(json.dumps(results))

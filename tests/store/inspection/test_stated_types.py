@@ -67,11 +67,12 @@ def test_a_debezium_envelope_states_its_columns():
         "payload.after.start_time": "long",
         "payload.after.account": "string",
         "payload.after.weight": "double",
+        "payload.after.note": "string",
         "payload.source.ts_ms": "long",
     }
     assert (proposal.time.path, proposal.time.format) == ("payload.source.ts_ms", "ms")
     cells = decode_cells(expand_names(get_declarations(proposal)), [make_record(value)], NO_SCHEMAS)
-    expected = [0.99, 17, 1.125, DAYS * 86_400_000, T * 1_000, T * 1_000, 1_500_000_000, "1500000000", 1.0, T]
+    expected = [0.99, 17, 1.125, DAYS * 86_400_000, T * 1_000, T * 1_000, 1_500_000_000, "1500000000", 1.0, None, T]
     assert [one for (one,) in cells.values()] == expected
     (note,) = proposal.notes
     name, exact = shlex.split(note.splitlines()[-1])[-1].split("=")

@@ -17,15 +17,17 @@ from zoneinfo import available_timezones
 
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
-from sharding.topics.configs import is_compacted
+from sharding.topics.configs import LATEST_LISTED, is_compacted
 from store.model.time_zones import load_zone
 
 from ...syntax.expressions import get_string
 from ...syntax.syntax_tree import Json, get_text, walk
 from ..current_tables import list_current_tables
-from ..information_schema import LATEST_SUFFIX
+from ..information_schema import LATEST_SUFFIX, list_change_tables
 from ..materialized_listing import list_view_queries
 from ..result_schema import table_schema
+from ..tables import COLUMNS as BUILT_IN_COLUMNS
+from .definitions import ROWS
 from .dialect import DATABASE, DEFAULT_SETTINGS, SCHEMA, PostgresDialect
 from .system_tables import COLUMNS, MARK, list_constant_rows
 from .types import PgType, from_arrow
@@ -65,10 +67,12 @@ def open_catalog(node: NodeApi, dialect: PostgresDialect, topics: Mapping[str, T
     latest = {
         name + LATEST_SUFFIX: one
         for name, one in topics.items()
-        if is_compacted(one.configs) and not one.is_internal and node.topics.find(name + LATEST_SUFFIX) is None
+        if is_compacted(one.configs) and one.configs.get(LATEST_LISTED, "").lower() != "false"
+        if not one.is_internal and node.topics.find(name + LATEST_SUFFIX) is None
     }
     views = list_view_queries(node, topics)
-    tables = {**topics, **latest, **list_current_tables(node, topics)}
+    # The order decides the OIDs, which must stay the same in every release.
+    tables = {**topics, **latest, **list_current_tables(node, topics), **list_change_tables(node, topics)}
     return Catalog(dialect, tables, views, adds_views=bool(views) and _adds_views(tree))
 
 
@@ -115,7 +119,22 @@ class Catalog:
         import pyarrow as pa
 
         name = marked_name.removeprefix(MARK)
-        sources: Mapping[str, Callable[[], Rows]] = {
+        sources = self._map_sources()
+        rows = [*sources[name]()] if name in sources else list_constant_rows(name)
+        return pa.table(
+            {
+                column: pa.array([row.get(column, _DEFAULTS.get(kind)) for row in rows], _to_arrow(kind))
+                for column, kind in COLUMNS[name].items()
+            }
+        )
+
+    def list_empty_tables(self) -> set[str]:
+        """Return the system tables that have no rows, whichever topics there are."""
+        return COLUMNS.keys() - self._map_sources().keys() - ROWS.keys()
+
+    def _map_sources(self) -> Mapping[str, Callable[[], Rows]]:
+        """A table that has rows for each relation must also be in `listing_scope.LISTING_KEYS`."""
+        return {
             "information_schema.character_sets": lambda: [_CHARACTER_SET],
             "information_schema.columns": self._list_columns,
             "information_schema.information_schema_catalog_name": lambda: [{"catalog_name": DATABASE}],
@@ -140,13 +159,6 @@ class Catalog:
             "pg_catalog.pg_user": lambda: ({"usename": name, "usesysid": oid} for name, oid in self.roles.items()),
             "pg_catalog.pg_views": lambda: self._list_relations("v"),
         }
-        rows = [*sources[name]()] if name in sources else list_constant_rows(name)
-        return pa.table(
-            {
-                column: pa.array([row.get(column, _DEFAULTS.get(kind)) for row in rows], _to_arrow(kind))
-                for column, kind in COLUMNS[name].items()
-            }
-        )
 
     def _get_kind(self, name: str) -> str:
         """Return `relkind`. The tables `__latest` and `__current` are views."""
@@ -159,10 +171,11 @@ class Catalog:
 
     def _list_classes(self) -> Rows:
         for name, topic in self._topics.items():
+            column_count = len(BUILT_IN_COLUMNS) + (0 if topic.schema is None else len(topic.schema.attributes))
             yield {
                 "oid": self.oids[name], "relname": name, "relnamespace": NAMESPACES[SCHEMA], "relowner": _OWNER_OID,
                 "relkind": self._get_kind(name), "relpersistence": "p", "relreplident": "d",
-                "relispopulated": True, "reltuples": -1, "relnatts": len(table_schema(topic.schema)),
+                "relispopulated": True, "reltuples": -1, "relnatts": column_count,
             }  # fmt: skip
 
     def _list_attributes(self) -> Rows:
