@@ -218,7 +218,7 @@ async function show(thisRefreshId, isUserChange) {
   drawFrame();
   try {
     // Start the screen's own query first.
-    await Promise.all([screen.refresh(context), hasAxis && drawHeader(context)]);
+    await Promise.all([screen.refresh(context), hasAxis && drawHeader(context, screenModule)]);
   } catch (error) {
     if (!hasAxis || !topic || error.title !== "TOPIC_AUTHORIZATION_FAILED" || thisRefreshId !== refreshId) throw error;
     denial = { key: `${name} ${topic.topic_id}`, error };

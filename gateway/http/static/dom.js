@@ -30,6 +30,9 @@ export function make(selector, attributes, ...children) {
 /** Split a message into text and the code that it has in backticks. */
 export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? make("code", {}, part) : part));
 
+/** Render a null, so that it differs both from empty text and from the text "null". */
+export const renderNull = () => make("span.null", {}, "null");
+
 /** Create an SVG element, with the same arguments as `make`. */
 export function makeSvg(selector, attributes, ...children) {
   const [tag, ...classes] = splitSelector(selector);

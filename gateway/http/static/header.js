@@ -2,6 +2,7 @@
 
 import { updateView, view, viewUrl } from "./url_state.js";
 import { LatestRequest, callApi, unlessForbidden } from "./api.js";
+import { renderChartToggle } from "./chart_toggle.js";
 import { byId, make, render } from "./dom.js";
 import { formatSpan, isLive, rangePicker, toRangeParams } from "./range.js";
 import { densityParams, drawStrip, overviewRange } from "./overview.js";
@@ -12,7 +13,7 @@ const DENSITY_MS = 10_000, DAY_MS = 864e5;
 const density = new LatestRequest();
 let cached = { path: "", rows: [] };
 
-function drawRange({ span, range, now, topic, watermark }) {
+function drawRange({ span, range, now, topic, watermark }, isChartCollapsible) {
   const pick = (found) => updateView(toRangeParams(found));
   const button = (text, label, key, run, isOff = false) => make("button", {
     type: "button", "aria-label": label, title: `${label} (${key})`, "data-key": key, disabled: isOff, onclick: run,
@@ -28,15 +29,16 @@ function drawRange({ span, range, now, topic, watermark }) {
       button("−", "zoom out", "-", () => scale(2)), button("+", "zoom in", "+", () => scale(0.5))),
     isLive(range) && make("span.live", {}, "live"),
     make("span.exact", {}, formatSpan(span), make("small", {}, ` ${zone.name}`)),
+    isChartCollapsible && renderChartToggle(),
     (mark !== null || source) && make("span.final.right", { title: "the watermark: events that arrive with an older timestamp are late" },
       make("i.watermark"), mark === null ? "nothing is final yet" : ago < DAY_MS && ago >= 0 ? `final up to ${formatClock(mark)}, ${formatDuration(ago)} ago` : `final up to ${formatTimestamp(mark)}`,
       source && [", waiting for the source ", source], watermark.is_leased && ", held by a load"));
 }
 
 /** Draw the header. `context` is the object that screens receive. */
-export async function drawHeader(context) {
+export async function drawHeader(context, { isChartCollapsible = false }) {
   const { span, path, topic, splits, watermark, bounds, now } = context;
-  drawRange(context);
+  drawRange(context, isChartCollapsible);
   const fullRange = overviewRange(span, bounds), params = densityParams(fullRange);
   const shown = { span, fullRange, splits, watermark: watermark?.watermark ?? null, pick: (found) => updateView(toRangeParams(found)) };
   const draw = (rows) => drawStrip(byId("strip"), { ...shown, rows });

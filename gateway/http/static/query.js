@@ -6,7 +6,7 @@ import { updateView, view, viewUrl } from "./url_state.js";
 import { LatestRequest, callApi, downloadQuery, fetchRows } from "./api.js";
 import { fitColumn } from "./column_width.js";
 import { confirmAction } from "./confirm.js";
-import { announce, closeMenu, make, render } from "./dom.js";
+import { announce, closeMenu, make, render, renderNull } from "./dom.js";
 import { Editor } from "./editor.js";
 import { FieldTree } from "./field_tree.js";
 import { QueryChart } from "./query_chart.js";
@@ -19,6 +19,8 @@ import { formatDuration, formatNumber, makeColumnFormatter, pluralize } from "./
 const MAX_ROWS = 10_000, HISTORY_SIZE = 30, SAMPLE_SIZE = 200, FORMATS = ["csv", "parquet", "arrow"];
 const TIME = /^\d{4}-\d\d-\d\d(?:T\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)?)?$/;
 
+export const isChartCollapsible = true;
+
 const history = {
   get all() { return JSON.parse(localStorage.getItem("queries") ?? "[]"); },
   add(text) { localStorage.setItem("queries", JSON.stringify([text, ...history.all.filter((one) => one !== text)].slice(0, HISTORY_SIZE))); },
@@ -27,6 +29,7 @@ const history = {
 /** Numbers beyond 2^53 arrive as strings. */
 const isNumber = (value) => typeof value === "number" || (typeof value === "string" && /^-?[\d.]+(e\+?\d+)?$/.test(value) && Math.abs(value) > Number.MAX_SAFE_INTEGER);
 const isTime = (value) => typeof value === "string" && TIME.test(value);
+const getRangeKey = () => `${view.from} ${view.to}`;
 
 /** Classify each result column as number, time, nested or text. */
 function classifyColumns({ rows, names }) {
@@ -40,11 +43,15 @@ function makeColumn(rows, { name, kind }) {
   const values = rows.map((row) => row[name]).filter((value) => value !== null), formatAligned = makeColumnFormatter(values.filter((value) => typeof value === "number"));
   const format = (value) => (typeof value === "number" ? formatAligned(value) : typeof value === "object" ? JSON.stringify(value) : kind === "time" ? formatIsoTime(value) : String(value));
   const longest = values.reduce((best, value) => (typeof value !== "object" && String(value).length > String(best).length ? value : best), "");
-  return { name, isRight: kind === "number", width: fitColumn(name, [longest, ...values.slice(0, SAMPLE_SIZE)].map(format)), text: (row) => (row[name] === null ? "" : format(row[name])) };
+  const texts = [longest, ...values.slice(0, SAMPLE_SIZE)].map(format), hasNulls = values.length < rows.length;
+  return {
+    name, isRight: kind === "number", width: fitColumn(name, hasNulls ? [...texts, "null"] : texts),
+    text: (row) => (row[name] === null ? "null" : format(row[name])), node: (row) => (row[name] === null ? renderNull() : null),
+  };
 }
 
 export function open({ own, tracks, below }, onFail) {
-  let context = null, result = null, running = null, topicName = null, example = "", executed = null;
+  let context = null, result = null, running = null, topicName = null, example = "", executed = null, failure = null;
   const chart = new QueryChart(tracks), exampleRequest = new LatestRequest(), editor = new Editor({ text: view.sql ?? "", getCompletions, run });
   const problem = make("p.refusal", { role: "alert" }), buttons = make("div.line"), summary = make("div.line"), grid = make("div.panel.table");
   const rows = new VirtualTable(grid, { label: "result rows", rowAt: (n) => result?.rows[n] ?? null });
@@ -84,10 +91,17 @@ export function open({ own, tracks, below }, onFail) {
     return showNote("This statement has not been run, because it may change a materialized view. Check it, and press Run.");
   }
 
+  function clearResult() {
+    result = null;
+    grid.hidden = true;
+    chart.clear();
+    render(summary);
+  }
+
   function showNote(text) {
     running?.abort();
-    [running, result, grid.hidden, problem.textContent] = [null, null, true, ""];
-    chart.clear();
+    [running, failure, problem.textContent] = [null, null, ""];
+    clearResult();
     render(summary, text && make("p", {}, text));
     announce(text);
     drawButtons();
@@ -103,7 +117,9 @@ export function open({ own, tracks, below }, onFail) {
   async function execute(text) {
     running?.abort();
     const current = (running = new AbortController());
+    const previous = result, range = getRangeKey();
     executed = { text, span: `${context.span}` };
+    failure = null;
     problem.textContent = "";
     drawButtons();
     const start = performance.now(), body = { q: text, params: usedParameters(text, bounds()) }, span = Object.keys(body.params).length ? context.span : null;
@@ -118,13 +134,26 @@ export function open({ own, tracks, below }, onFail) {
         drawSummary();
       }
     } catch (error) {
-      if (error.name === "AbortError") return;
+      if (error.name === "AbortError" || running !== current) return;
+      // The rows stay if only their plan has failed, or if the node is unreachable while they are refreshed.
+      const hasOwnRows = result !== previous || (!error.status && result?.text === text);
+      if (!hasOwnRows) {
+        clearResult();
+        failure = { range, isTransient: !error.status || error.status >= 500 };
+      }
       if (!error.status) return onFail(error);
       problem.textContent = error.message;
     } finally {
       if (running === current) running = null;
       drawButtons();
     }
+  }
+
+  /** Return whether the last statement must run again, because it reads the selected range and that has moved. */
+  function isOutdated() {
+    const mayRetry = failure !== null && (failure.isTransient || failure.range !== getRangeKey());
+    if (running || !(result || mayRetry)) return false;
+    return executed.span !== `${context.span}` && Object.keys(usedParameters(executed.text, bounds())).length > 0;
   }
 
   function drawButtons() {
@@ -169,7 +198,7 @@ export function open({ own, tracks, below }, onFail) {
         editor.text = text;
         if (view.sql) runIfQuery();
         else if (context.count || !isFirst) execute(editor.text);
-      } else if (result && !running && executed.span !== `${context.span}` && Object.keys(usedParameters(executed.text, bounds())).length > 0) execute(executed.text);
+      } else if (isOutdated()) execute(executed.text);
       if (result) chart.show(context, result);
     },
     close() {

@@ -76,7 +76,7 @@ export class QueryChart {
 
   #render() {
     const result = this.#result, [time] = listNames(result, "time"), numbers = listNames(result, "number");
-    const explain = (reason, ...controls) => make("div.hint.line", {}, controls, make("p.quiet", {}, `There is no chart, because ${reason}.`));
+    const explain = (reason, ...controls) => make("div.hint.line.no-chart", {}, controls, make("p.quiet", {}, `There is no chart, because ${reason}.`));
     if (!result.rows.length) return explain(`the result has no rows${result.span ? " in the selected time range" : ""}`);
     if (!time) return explain("no column has timestamps or dates. Select _ts, or convert a number with epoch_ms()");
     if (!numbers.length) return explain("no column has numbers. Select one, such as count(*)");
@@ -104,7 +104,8 @@ export class QueryChart {
     const chart = valueTrack(axis, { series, kind: "lines", isChange: isChangeShown(series), name: `${shown} over time; use the arrow keys to move` });
     if (isShared) chart.append(watermarkLine(axis, this.#context.watermark.watermark, chart.getAttribute("height")) || "");
     makeInteractive(chart, axis, { pick: (picked) => (isShared ? updateView(toRangeParams(picked)) : this.#zoomTo(picked)) });
-    const readout = make("span.readout.right"), caption = isShared ? "" : `${time}: ${formatSpan(this.#zoom ?? [points[0].at, points.at(-1).at])} ${zone.name}`;
+    const last = points.at(-1).at, period = this.#zoom ? formatSpan(this.#zoom) : formatSpan([points[0].at, last], last);
+    const readout = make("span.readout.right"), caption = isShared ? "" : `${time}: ${period} ${zone.name}`;
     this.#unsubscribe = onPoint((ms) => {
       const findNearest = (some) => some.reduce((best, point) => (Math.abs(point.at - ms) < Math.abs(best.at - ms) ? point : best));
       const near = ms === null ? [] : series.map((one) => `${one.name} ${formatNumber(findNearest(one.points).value)}`.trim());

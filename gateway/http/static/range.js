@@ -43,8 +43,9 @@ export function rangeLabel(range) {
   return PRESETS.find(([from]) => from === range.from)?.[1] ?? range.from.replace(/^now\s*-\s*/, "last ");
 }
 
-export function formatSpan([first, end]) {
-  const exact = end - first < 10 * SECOND ? formatClockMs : formatClock, last = end - 1;
+/** Format a range. `last` is its last millisecond, so pass `end` for a range that includes its end. */
+export function formatSpan([first, end], last = end - 1) {
+  const exact = end - first < 10 * SECOND ? formatClockMs : formatClock;
   if (day(first) === day(last)) return `${day(first)} ${exact(first)} – ${exact(end)}`;
   if (end - first < 60 * HOUR) return `${day(first)} ${formatClock(first)} – ${day(end)} ${formatClock(end)}`;
   return `${day(first)} – ${day(last)}`;

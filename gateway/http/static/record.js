@@ -2,7 +2,7 @@
 
 import { callApi, topicPath } from "./api.js";
 import { updateView, view } from "./url_state.js";
-import { make, render, toggleGroup } from "./dom.js";
+import { make, render, renderNull, toggleGroup } from "./dom.js";
 import { addCondition, literal } from "./filter.js";
 import { formatEpoch, formatTimestamp, getTimeUnit, toTimeParam } from "./time.js";
 import { pluralize } from "./format.js";
@@ -76,7 +76,7 @@ function fields(topic, record, names) {
     const filter = (sign, text) => make("button", {
       type: "button", title: `only where ${name} ${text} ${value}`, "aria-label": `${name} ${text} ${value}`, onclick: () => updateView({ where: addCondition(view.where ?? "", name, sign, value), rec: "" }),
     }, sign === "=" ? "=" : "≠");
-    return [make("dt", {}, name.split(/(?<=\.)/).map((step) => [step, make("wbr")])), make("dd", {}, value === null ? make("span.quiet", {}, "null") : unit ? formatEpoch(value, unit) : literal(value),
+    return [make("dt", {}, name.split(/(?<=\.)/).map((step) => [step, make("wbr")])), make("dd", {}, value === null ? renderNull() : unit ? formatEpoch(value, unit) : literal(value),
       value !== null && make("span.joined.small", {}, filter("=", "is"), filter("!=", "is not")))];
   });
 }
@@ -120,9 +120,9 @@ export function drawRecord(target, { topic, record, kafka, close, step }) {
     record._late && make("p.was-late", {}, "This record arrived after the watermark had passed its timestamp, so no final window includes it."),
     make("div.sides", {},
       make("div", {}, make("h4", {}, "value"), value === null ? [make("p.quiet", {}, "null (tombstone)"), attributes] : attributes ?? renderText(payload)),
-      make("div", {}, make("h4", {}, "key, position, headers"), make("dl.fields", {}, make("dt", {}, "key"), make("dd", {}, keyPayload ?? make("span.quiet", {}, "none")),
+      make("div", {}, make("h4", {}, "key, position, headers"), make("dl.fields", {}, make("dt", {}, "key"), make("dd", {}, keyPayload ?? renderNull()),
         make("dt", {}, "partition"), make("dd", {}, record._partition), make("dt", {}, "offset"), make("dd", {}, record._offset),
-        headers.map((header) => [make("dt", {}, header.key), make("dd", {}, bytesToText(header.value) ?? "null")])),
+        headers.map((header) => [make("dt", {}, header.key), make("dd", {}, bytesToText(header.value) ?? renderNull())])),
         keyPayload !== key && make("details.sent.raw-key", {}, make("summary", {}, "Raw key"), renderText(key)),
         value !== null && (attributes || payload !== value) && make("details.sent", {}, make("summary", {}, "Raw value"), renderText(value)))),
     tabs, code);

@@ -3,7 +3,7 @@
 
 import { view } from "./url_state.js";
 import { fitColumn } from "./column_width.js";
-import { make } from "./dom.js";
+import { make, renderNull } from "./dom.js";
 import { NUMBERS, findOperation, isEnvelope } from "./field_roles.js";
 import { countDecimals } from "./format.js";
 import { hasMeasurements } from "./measurements.js";
@@ -80,14 +80,14 @@ export class RecordColumns {
   #listRawColumns() {
     const format = (bytes) => unwrapPayload(bytesToText(bytes) ?? "").slice(0, TEXT_LENGTH_MAX);
     return [
-      { name: "key", text: (row) => format(row._key) },
+      { name: "key", text: (row) => (hasValue(row, "_key") ? format(row._key) : "null"), node: (row) => (hasValue(row, "_key") ? null : renderNull()) },
       { name: "value", text: (row) => format(row._value), node: (row) => (row._value === null ? make("span.quiet", {}, "tombstone") : null), width: "minmax(16rem, 2000fr)" },
     ];
   }
 
   /** Attributes that most records lack share one column, as the fields of different measurements do. */
   #listAttributeColumns() {
-    const isBlank = (row) => !this.#names.some((name) => hasValue(row, name)), sample = this.#sample.filter((row) => !isBlank(row));
+    const isBlank = (row) => this.#isBlank(row), sample = this.#sample.filter((row) => !isBlank(row));
     const sparse = this.#names.filter((name) => 3 * sample.filter((row) => hasValue(row, name)).length < 2 * sample.length);
     const folded = sparse.length < SPARSE_COLUMNS_MIN ? [] : sparse;
     const columns = this.#names.filter((name) => !folded.includes(name) && name !== this.#windowTime).map((name) => this.#makeAttributeColumn(name));
@@ -111,9 +111,17 @@ export class RecordColumns {
   /** A deletion from Debezium has no `after`, so those columns show its `before`, struck through. */
   #makeAttributeColumn(name) {
     const before = name.replace(/\bafter\./, "before."), isDeleted = (row) => before !== name && row[this.#operation] === "d";
-    const text = (row) => this.#format(row, isDeleted(row) ? before : name);
-    return { name: this.#headings.get(name), title: name, isRight: NUMBERS.has(this.#types[name]), text, node: (row) => (isDeleted(row) ? make("del.quiet", { title: before }, text(row)) : null) };
+    // A blank row has one note instead of its nulls, and a deletion may lack the values that the row had.
+    const isNull = (row) => !hasValue(row, name) && !isDeleted(row) && !this.#isBlank(row);
+    const text = (row) => (isNull(row) ? "null" : this.#format(row, isDeleted(row) ? before : name));
+    const node = (row) => {
+      if (isDeleted(row)) return make("del.quiet", { title: before }, text(row));
+      return isNull(row) ? renderNull() : null;
+    };
+    return { name: this.#headings.get(name), title: name, isRight: NUMBERS.has(this.#types[name]), text, node };
   }
+
+  #isBlank(row) { return !this.#names.some((name) => hasValue(row, name)); }
 
   #format(row, name) {
     if (!hasValue(row, name)) return "";

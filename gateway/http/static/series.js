@@ -37,7 +37,11 @@ export class SeriesPalette {
   }
 }
 
-export const seriesLabel = (name) => (name === null ? "none" : name === "" ? "empty" : String(name));
+/** Name a group. Text that equals the label of null or of empty text is quoted, so that each keeps a line of its own. */
+export function seriesLabel(name) {
+  if (name === "") return "empty";
+  return name === "null" || name === "empty" ? `"${name}"` : String(name);
+}
 
 /** Return whether the user has chosen to compare these lines by their relative change. */
 export const isChangeShown = (series) => view.scale === "change" && canShowChange(series);

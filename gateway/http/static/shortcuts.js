@@ -6,7 +6,7 @@ import { TABS } from "./screens.js";
 
 const KEYS = [
   ["1 … 9", "switch screens"], ["t", "choose the range"], ["[ ]", "earlier, later"], ["+ -", "zoom in, out"], ["0", "all time"],
-  ["/", "find and filter"], ["l", "live tail"], ["↑ ↓", "move through the records; Esc closes a record"], ["← →", "move along a chart, announced to screen readers"], ["?", "this list"],
+  ["/", "find and filter"], ["l", "live tail"], ["c", "collapse or expand the chart"], ["↑ ↓", "move through the records; Esc closes a record"], ["← →", "move along a chart, announced to screen readers"], ["?", "this list"],
 ];
 const areEnabled = () => localStorage.getItem("keys") !== "off";
 

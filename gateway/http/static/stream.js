@@ -23,6 +23,8 @@ import { TopicWarnings } from "./warnings.js";
 const KINDS = [["band", "band"], ["candles", "candles"], ["lines", "line"]];
 const WINDOWS = { candles: 110, band: 240, lines: 240 }, MAX_POINT_EVENTS = 200, NARROW = 0.45, NO_GROUPING = "-";
 
+export const isChartCollapsible = true;
+
 /** Return the numeric attributes, and the name of the one to plot. */
 function selectAttribute(topic) {
   const numbers = Object.entries(topic.columns ?? {}).filter(([, kind]) => NUMBERS.has(kind)).map(([name]) => name).sort(byName);
