@@ -58,6 +58,10 @@ _HINTS: Final = (
         re.compile(r"\bLATEST\s+(ON|BY)\b", re.IGNORECASE),
         "for LATEST ON write SELECT DISTINCT ON (symbol) * FROM … ORDER BY symbol, _ts DESC",
     ),
+    (
+        re.compile(r"\bI?LIKE\s+(ANY|SOME|ALL)\s*\(", re.IGNORECASE),
+        "LIKE ANY and LIKE ALL need the PostgreSQL listener's dialect postgresql; elsewhere, use OR or AND",
+    ),
     (re.compile(r"\$__[A-Za-z]"), "Grafana must expand macros such as $__timeFilter before it sends the statement"),
     (re.compile(r"[=<>(,]\s*+:[A-Za-z_]"), "write a parameter as $name or ?, not as :name"),
 )

@@ -30,7 +30,7 @@ from ...syntax.expressions import (
 )
 from ...syntax.syntax_tree import Json, get_bare_name, get_node, get_nodes, get_root, get_strings, get_text, walk
 from .result_names import fold_aliases, is_infix, name_results
-from .spelling import JSON_OPERATORS
+from .spelling import JSON_OPERATORS, LIKE_FUNCTIONS, QUANTIFIED_LIKES
 
 _FUNCTIONS: Final = {
     "~": "regexp_matches",
@@ -48,7 +48,8 @@ _JSONB: Final = re.compile(r"to_jsonb|jsonb_(agg|typeof|object_agg|strip_nulls|(
 _JSONB_BUILDERS: Final = re.compile("to_jsonb|jsonb_(agg|object_agg|build_array|build_object)")
 _ENDS: Final = {"first": "arg_min_null", "last": "arg_max_null"}
 """TimescaleDB's aggregates of a value and a time."""
-_LIKE_FUNCTIONS: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*": "not_ilike"}
+_PLAIN_KEY: Final = re.compile(r"[^\W\d].*|0|[1-9]\d*")
+"""A step of a path that a JSON pointer reads as PostgreSQL does, whatever the document is."""
 _ISO_FORMATS: Final = {
     ("to_date", "YYYY-MM-DD"): "DATE",
     ("to_timestamp", "YYYY-MM-DD HH24:MI:SS"): "TIMESTAMPTZ",
@@ -119,6 +120,8 @@ def _prepare_selects(tree: Json, text: str) -> None:
             _lead_with_merged(node)
         elif re.fullmatch("jsonb?_array_elements(_text)?", get_function(get_node(node, "function"))):
             _unnest_elements(node, tree)
+        elif re.fullmatch("jsonb?_object_keys", get_function(get_node(node, "function"))):
+            _unnest_keys(node)
         for bound in (get_node(node, one) for one in ("start_expr", "end_expr") if one in node):
             if re.search("[a-zA-Z:]", get_string(bound) or ""):
                 wrap(bound, partial(make_cast, type_name="INTERVAL"))
@@ -134,6 +137,15 @@ def _unnest_elements(source: Json, tree: Json) -> None:
     elements = make_call("json_extract" + "_string" * name.endswith("text"), *get_arguments(call), make_string("$[*]"))
     source["function"], alias = make_call("unnest", elements), str(source.setdefault("alias", name))
     source.setdefault("column_name_alias", [alias if alias.lower() in map(get_bare_name, walk(tree)) else "value"])
+
+
+def _unnest_keys(source: Json) -> None:
+    """Rewrite `FROM jsonb_object_keys(…) k`, whose column has the name of the table."""
+    name = get_function(call := get_node(source, "function"))
+    keys = make_call("json_keys" if name == "json_object_keys" else f"~{name}", *get_arguments(call))
+    source["function"] = make_call("unnest", keys)
+    source.setdefault("column_name_alias", [get_text(source, "alias").lower() or name])
+    source.setdefault("alias", name)
 
 
 def _remove_collation(node: Json) -> bool:
@@ -166,11 +178,8 @@ def _rewrite_function(node: Json) -> bool:
     if name == "!~":
         replace_node(node, {"class": "OPERATOR", "type": "OPERATOR_NOT", "children": [make_call("~", *arguments)]})
         return True
-    if name in _LIKE_FUNCTIONS and len(arguments) == 2:
-        if (pattern := get_string(arguments[1])) is not None and "\\" not in pattern:
-            return False
-        replace_node(node, make_call(f"{_LIKE_FUNCTIONS[name]}_escape", *arguments, make_string("\\")))
-        return True
+    if name in LIKE_FUNCTIONS and len(arguments) == 2:
+        return _rewrite_like(node, LIKE_FUNCTIONS[name])
     other = name.replace("jsonb", "json") if _JSONB.fullmatch(name) else name
     other = (len(arguments) == 2 and _ENDS.get(other.removesuffix("_value"))) or _FUNCTIONS.get(other, other)
     if other == name:
@@ -179,6 +188,17 @@ def _rewrite_function(node: Json) -> bool:
     node.update(function_name=other, qualified_name={"path": [other]})
     if other == "list":
         wrap(node, partial(make_call, "to_json"))
+    return True
+
+
+def _rewrite_like(node: Json, function: str) -> bool:
+    text, pattern = get_arguments(node)
+    if (quantified := get_function(pattern)) in QUANTIFIED_LIKES:
+        replace_node(node, make_call(quantified, text, *map(_convert_array, get_arguments(pattern))))
+        return True
+    if (literal := get_string(pattern)) is not None and "\\" not in literal:
+        return False
+    replace_node(node, make_call(f"{function}_escape", text, pattern, make_string("\\")))
     return True
 
 
@@ -193,14 +213,18 @@ def _cast_to_jsonb(node: Json) -> bool:
 
 def _rewrite_json_operator(node: Json) -> None:
     document, key = [{}, *get_arguments(node)][-2:]
-    if document and node["schema"] == JSON_OPERATORS["->"]:
+    name = get_text(node, "schema")
+    if not document:
+        raise InvalidQueryError("A JSON operator needs a document before it, as in doc->'a' or doc #> '{a,b}'.")
+    keys = _read_array(key) if name in {JSON_OPERATORS["#>"], JSON_OPERATORS["#>>"]} else None
+    if name == JSON_OPERATORS["->"]:
         replace_node(
             node, {"class": "LAMBDA", "type": "LAMBDA", "syntax_type": "SINGLE_ARROW", "lhs": document, "expr": key}
         )
-    elif document and (keys := _read_array(key)):
-        replace_node(node, make_call(get_text(node, "schema")[1:], document, *keys))
+    elif keys and all(_PLAIN_KEY.fullmatch(get_string(one) or "") for one in keys):
+        replace_node(node, make_call(name.removeprefix("~"), document, *keys))
     else:
-        raise InvalidQueryError("Write a JSON path as in doc->'a' or doc #> '{a,b}', or use json_extract_path().")
+        replace_node(node, make_call(name, document, key if name == JSON_OPERATORS["?"] else _convert_array(key)))
 
 
 def _select_members(node: Json) -> bool:
@@ -292,11 +316,16 @@ def _rewrite_type(node: Json) -> bool:
 
 def _rewrite_cast(node: Json, *, is_postgresql: bool) -> bool:
     kind, child = _get_cast_type(node), get_node(node, "child")
-    inner = get_nodes(get_node(node, "type_expr"), "children")[:1] if kind == "list" else []
-    if is_postgresql and "name" in {kind, *(get_text(one, "type_name").lower() for one in inner)}:
+    element = _get_element_type(node)
+    if is_postgresql and "name" in {kind, element}:
         node["is_name"] = True  # Its type becomes VARCHAR, and a rule cuts it.
     if kind in _TEXT_TYPES:
         return _show_name(child) or _show_found_name(child)
+    if element in _OID_TYPES:
+        replace_node(node, _call_for_elements(f"postgres_{element}", _convert_array(child)))
+        return True
+    if element in _TEXT_TYPES and _show_name(child):
+        return True
     if kind == "list" and (elements := _read_array(child)) is not None:
         node["child"] = make_call("list_value", *elements)
         return True
@@ -310,10 +339,24 @@ def _rewrite_cast(node: Json, *, is_postgresql: bool) -> bool:
 
 def _show_name(node: Json) -> bool:
     """Make a cast such as `oid::regclass` give the object's name. Where it is not shown, it gives the OID."""
+    if node.get("type") == "OPERATOR_COALESCE":
+        choices = get_nodes(node, "children")
+        are_oids = all({_get_cast_type(one), _get_element_type(one)} & _OID_TYPES for one in choices)
+        return are_oids and all(map(_show_name, choices))
+    if (element := _get_element_type(node)) in _OID_TYPES:
+        oids = _call_for_elements(f"postgres_{element}", _convert_array(get_node(node, "child")))
+        replace_node(node, _call_for_elements(f"postgres_{element}_name", oids))
+        return True
     if (kind := _get_cast_type(node)) not in _OID_TYPES:
         return False
     replace_node(node, make_call(f"postgres_{kind}_name", make_call(f"postgres_{kind}", get_node(node, "child"))))
     return True
+
+
+def _call_for_elements(function: str, array: Json) -> Json:
+    action: Json = {"class": "LAMBDA", "type": "LAMBDA", "syntax_type": "LAMBDA_KEYWORD"}
+    action |= {"lhs": make_reference("_object"), "expr": make_call(function, make_reference("_object"))}
+    return make_call("list_transform", array, action)
 
 
 def _show_found_name(node: Json) -> bool:
@@ -378,5 +421,17 @@ def _read_array(node: Json) -> list[Json] | None:
     ]
 
 
+def _convert_array(node: Json) -> Json:
+    """Return a list in place of an array literal, and any other expression as it is."""
+    elements = _read_array(node)
+    return node if elements is None else make_call("list_value", *elements)
+
+
 def _get_cast_type(node: Json) -> str:
     return get_text(get_node(node, "type_expr"), "type_name").lower()
+
+
+def _get_element_type(node: Json) -> str:
+    """Return the type of the elements in a cast to an array, or else an empty string."""
+    members = get_nodes(get_node(node, "type_expr"), "children") if _get_cast_type(node) == "list" else []
+    return get_text(members[0], "type_name").lower() if members else ""

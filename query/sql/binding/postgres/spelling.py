@@ -7,10 +7,27 @@ from store.errors import InvalidQueryError
 
 from ...syntax.lexer import iter_tokens
 
-JSON_OPERATORS: Final = {"->": "~member", "#>": "~json_extract_path", "#>>": "~json_extract_path_text"}
+JSON_OPERATORS: Final = {
+    "->": "~member",
+    "#>": "~json_extract_path",
+    "#>>": "~json_extract_path_text",
+    "?": "~has_key",
+    "?|": "~has_any_key",
+    "?&": "~has_all_keys",
+}
 """Each becomes the schema of an operator that has the right precedence. DuckDB's `->` binds more weakly than AND."""
+LIKE_FUNCTIONS: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*": "not_ilike"}
+QUANTIFIED_LIKES: Final = tuple(f"~{name}_{word}" for name in LIKE_FUNCTIONS.values() for word in ("any", "all"))
+"""`x NOT LIKE ALL (array)` becomes `x LIKE "~not_like_all"(array)`, which DuckDB can parse."""
+_WORDS_BEFORE_VALUES: Final = frozenset((
+    "all", "and", "between", "both", "by", "case", "distinct", "else", "escape", "first", "for", "from", "glob",
+    "groups", "having", "ilike", "in", "interval", "leading", "like", "limit", "next", "not", "offset", "on", "or",
+    "placing", "qualify", "range", "rows", "select", "then", "to", "trailing", "when", "where", "zone",
+))  # fmt: skip
 _MISREAD: Final = re.compile(
-    r"""(?ix) (?<!<)->(?!>) | \#>>? | \b[ex]' | (?P<fields>\binterval \s++ (?:year|month|day|hour|minute)\b)
+    r"""(?ix) (?<!<)->(?!>) | \#>>? | \?[|&]? | \b[ex]' | (?P<fields>\binterval \s++ (?:year|month|day|hour|minute)\b)
+    | (?P<like>\b(?:not\s++)?i?like\b|!?~~\*?) \s*+ (?P<quantifier>any|some|all)
+        (?=\s*+\(\s*+(?P<query>(?:select|with|values)\b)?)
     | \b(?P<time>timestamp|time) \s*+ (?P<digits>\(\s*+\d\s*+\)) (?:\s*+with(?:out|(?P<zone>)) \s++time\s++zone\b)?
     | (?P<cast>::|\bas\b(?=\s++\w++\s*+[()])) \s*+ n?char(?:acter)?\b (?!\s*+varying) (?P<size>\s*+\()?"""
 )
@@ -20,8 +37,12 @@ _ESCAPE: Final = re.compile(r"(?>\\u[0-9a-fA-F]{4}|\\U[0-9a-fA-F]{8})++|\\.")
 def respell(text: str) -> str:
     """Raises: InvalidQueryError."""
     parts, end = list[str](), 0
-    for token in iter_tokens(text) if _MISREAD.search(text) else ():
-        if found := _MISREAD.match(text, token.start()):
+    tokens = iter_tokens(text) if _MISREAD.search(text) else ()
+    previous = ""
+    for token in tokens:
+        is_placeholder = token[0] == "?" and not _ends_operand(previous)
+        previous = token[0]
+        if token.start() >= end and not is_placeholder and (found := _MISREAD.match(text, token.start())):
             if found["fields"]:
                 raise InvalidQueryError(f"The type {found[0]} is not supported. Use interval with date_trunc().")
             if found[0].lower() == "x'":
@@ -30,6 +51,8 @@ def respell(text: str) -> str:
                 spelled = f'"{found["time"]}{"" if found["zone"] is None else "tz"}"{found["digits"]}'
             elif found["cast"]:
                 spelled = f"{found['cast']} bpchar{found['size'] or '(1)'}"
+            elif found["like"]:
+                spelled = _spell_quantified_like(found)
             elif found[0] in JSON_OPERATORS:
                 spelled = f' OPERATOR("{JSON_OPERATORS[found[0]]}".||) '
             else:
@@ -37,6 +60,19 @@ def respell(text: str) -> str:
             parts += [text[end : token.start()], spelled]
             end = max(found.end(), token.end())
     return "".join(parts) + text[end:]
+
+
+def _ends_operand(token: str) -> bool:
+    """Return whether a `?` after this token is PostgreSQL's operator, and not DuckDB's parameter."""
+    return re.search(r"""[\w'")\]$]$""", token) is not None and token.lower() not in _WORDS_BEFORE_VALUES
+
+
+def _spell_quantified_like(found: re.Match[str]) -> str:
+    if found["query"]:
+        raise InvalidQueryError(f"{found[0]} takes no subquery. Write {found[0]} (ARRAY(SELECT …)).")
+    name = LIKE_FUNCTIONS.get(found["like"]) or "_".join(found["like"].lower().split())
+    quantifier = "all" if found["quantifier"].lower() == "all" else "any"
+    return f' LIKE "~{name}_{quantifier}"'
 
 
 def _decode_escapes(found: re.Match[str]) -> str:

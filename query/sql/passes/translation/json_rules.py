@@ -1,19 +1,24 @@
 """Rules for the paths, keys and containment of JSON. `rewriting.py` introduces the functions that start with `~`.
 
-An operand that a lambda needs is passed to it in a struct, because DuckDB allows no subquery in a lambda.
+An operand that a lambda needs is passed to it in a list, because DuckDB allows no subquery in a lambda.
 """
 
+import json
 import re
-from typing import Final
+from typing import Final, cast
 
+from ...syntax.constant_times import get_cast_type
+from ...syntax.syntax_tree import Json, get_node
 from .rule_actions import guard
 from .rules import Call, Rule
 
-CONTAINMENT_DEPTH_MAX: Final = 6
-"""The levels of objects and arrays that containment compares. SQL has no recursion here, so each level is spelled."""
+CONTAINMENT_DEPTH_MAX: Final = 16
+"""The levels of objects and arrays that containment compares."""
+MEMBERS_MAX: Final = 16
+"""The members of a constant object that each get a comparison of their own."""
+_PLAIN_KEY: Final = re.compile(r"[\w .-]+")
 _DOCUMENT: Final = "(JSON|VARCHAR|BLOB)"
 _UNTYPED: Final = "(UNKNOWN|NULL)"
-_CONTAINERS: Final = "('OBJECT', 'ARRAY')"
 _NUMBERS: Final = "('BIGINT', 'UBIGINT', 'DOUBLE')"
 _TOO_DEEP: Final = (
     f"@> and <@ compare at most {CONTAINMENT_DEPTH_MAX} levels of JSON. Select the inner parts with #> first."
@@ -59,50 +64,88 @@ def _compare_scalars(whole: str, part: str) -> str:
         ELSE {whole}::VARCHAR = {part}::VARCHAR END"""
 
 
-def _test_containment(whole: str, part: str, levels: int) -> str:
-    """Return SQL for whether each member of `part` is contained in the same key, or in any element, of `whole`."""
-    if levels == 0:
-        has_members = f"{part}::VARCHAR NOT IN ('[]', '{{}}')"
-        members_match = guard(has_members, _TOO_DEEP, "true")
-    else:
-        member, candidate = f"_member{levels}", f"_candidate{levels}"
-        members = f"""CASE json_type({part}) WHEN 'OBJECT'
-            THEN list_transform(json_keys({part}), lambda _name: {{
-                part: json_extract({part}, {_escape_key("_name")}),
-                candidates: [json_extract({whole}, {_escape_key("_name")})]}})
-            ELSE list_transform(json_extract({part}, '$[*]'), lambda _item: {{
-                part: _item, candidates: json_extract({whole}, '$[*]')}}) END"""
-        matches = _test_containment(candidate, f"({member}['part'])", levels - 1)
-        is_found = f"list_contains(list_transform({member}['candidates'], lambda {candidate}: {matches}), true)"
-        members_match = f"NOT list_contains(list_transform({members}, lambda {member}: {is_found}), false)"
-    return f"""CASE WHEN json_type({part}) NOT IN {_CONTAINERS} THEN {_compare_scalars(whole, part)}
-        WHEN json_type({whole}) = json_type({part}) THEN {members_match} ELSE false END"""
+def _make_term(mark: str, whole: str = "NULL", part: str = "NULL") -> str:
+    return f"{{mark: {mark}, whole: {whole}::JSON, part: {part}::JSON}}"
 
 
-def _count_levels(call: Call, operand_index: int) -> int:
-    """Return how many levels of an operand can have members, which is known for a constant."""
-    operand = call.operands[operand_index]
-    if call.rewriter.types.get_call_name(operand) == "::JSON":
-        (operand,) = call.rewriter.types.calls[id(operand)][2]
-    if (text := call.read_text(operand)) is None:
-        return CONTAINMENT_DEPTH_MAX
-    depth, deepest = 0, 1
-    for mark in re.findall(r"[][{}]", re.sub(r'(?s)"(?>[^"\\]|\\.)*+"?', "", text)):
-        depth += 1 if mark in "[{" else -1
-        deepest = max(deepest, depth)
-    return min(deepest, CONTAINMENT_DEPTH_MAX)
+def _expand_term() -> str:
+    """Return SQL for the list of terms that replaces `_term`. See `_test_containment`."""
+    whole, part = "(_term['whole'])", "(_term['part'])"
+
+    def enclose(brackets: str, items: str, term: str) -> str:
+        opening, closing = (_make_term(f"'{bracket}'") for bracket in brackets)
+        return f"list_concat([{opening}], list_transform({items}, lambda _item: {term}), [{closing}])"
+
+    members = (f"json_extract({document}, {_escape_key('_item')})" for document in (whole, part))
+    all_keys = enclose("()", f"json_keys({part})", _make_term("'c'", *members))
+    all_elements = enclose("()", f"json_extract({part}, '$[*]')", _make_term("'e'", whole, "_item"))
+    any_element = enclose("<>", f"json_extract({whole}, '$[*]')", _make_term("'c'", "_item", part))
+    verdict = _make_term(f"if({_compare_scalars(whole, part)}, 'T', 'F')")
+    return f"""CASE WHEN _term['mark'] = 'e' THEN {any_element}
+        WHEN _term['mark'] <> 'c' THEN [_term]
+        WHEN {part} ^@ '{{' AND {whole} ^@ '{{' THEN {all_keys}
+        WHEN {part} ^@ '[' AND {whole} ^@ '[' THEN {all_elements}
+        ELSE [{verdict}] END"""
+
+
+def _test_containment(whole: str, part: str) -> str:
+    """Expand containment level by level into a formula, and then evaluate that.
+
+    An expression cannot recurse, and DuckDB needs exponential time and memory for nested lambdas. The formula is a list
+    of terms with these marks:
+
+    - `c`: `whole` contains `part`, and `e`: an element of `whole` contains `part`. Each round expands these.
+    - `T` and `F` are results. `(…)` is true if all terms inside are, and `<…>` if any is.
+    """
+    # Only at the top does an array contain a scalar.
+    mark = f"if({whole} ^@ '[' AND left({part}, 1) NOT IN ('[', '{{'), 'e', 'c')"
+    levels = f"least(length(regexp_replace({part}, '[^[{{]+', '', 'g')), {CONTAINMENT_DEPTH_MAX})"
+    expansion = f"flatten(list_transform(_terms, lambda _term: {_expand_term()}))"
+    first = _make_term(mark, whole, part)
+    terms = f"list_reduce(range(2 * {levels} + 2), lambda _terms, _round: {expansion}, [{first}])"
+    formula = f"list_aggregate(list_transform({terms}, lambda _term: _term['mark']), 'string_agg', '')"
+
+    step = r"regexp_replace(_formula, '\(T*\)|<[TF]*T[TF]*>', 'T', 'g')"
+    step = rf"regexp_replace({step}, '<F*>|\([TF]*F[TF]*\)', 'F', 'g')"
+    value = f"list_reduce(range(2 * {levels} + 1), lambda _formula, _round: {step}, {formula})"
+    result = guard("length(_value) > 1", _TOO_DEEP, "_value = 'T'")
+    return f"list_transform([{value}], lambda _value: {result})[1]"
+
+
+def _list_members(call: Call, operand: Json) -> list[tuple[str, object]]:
+    """Return a constant object and its nested members with their pointers, or nothing unless it is small and plain."""
+    if get_cast_type(operand) == "JSON":
+        operand = get_node(operand, "child")
+    try:
+        constant: object = json.loads(call.read_text(operand) or "", object_pairs_hook=lambda pairs: dict(pairs[::-1]))
+    except (ValueError, RecursionError):
+        return []
+    members: list[tuple[str, object]] = [("", constant)] if isinstance(constant, dict) else []
+    for pointer, value in members:
+        if isinstance(value, dict):
+            inner = cast("Json", value)
+            if len(members) + len(inner) > MEMBERS_MAX or not all(map(_PLAIN_KEY.fullmatch, inner)):
+                return []
+            members += [(f"{pointer}/{key}", member) for key, member in inner.items()]
+    return members
 
 
 def _contain(call: Call) -> str:
-    whole, part = ("$1", "$2") if call.name == "@>" else ("$2", "$1")
-    given = f"{{whole: json_extract({whole}::JSON, '$'), part: json_extract({part}::JSON, '$')}}"
-    # Only at the top does an array contain a scalar.
-    is_element = f"json_type(_given['whole']) = 'ARRAY' AND json_type(_given['part']) NOT IN {_CONTAINERS}"
-    pair = f"{{whole: _given['whole'], part: if({is_element}, json_array(_given['part']), _given['part'])}}"
-    levels = min(_count_levels(call, 0), _count_levels(call, 1))
-    test = _test_containment("(_pair['whole'])", "(_pair['part'])", levels)
-    result = f"CASE WHEN _pair['whole'] IS NOT NULL AND _pair['part'] IS NOT NULL THEN {test} END"
-    return f"list_transform(list_transform([{given}], lambda _given: {pair}), lambda _pair: {result})[1]"
+    """Translate `@>` and `<@`. The usual filter, a constant object, is compared by member, which is much faster."""
+    whole_number, part_number = (1, 2) if call.name == "@>" else (2, 1)
+    tests: list[str] = []
+    for pointer, value in _list_members(call, call.operands[part_number - 1]):
+        whole, part = (f"json_extract(${number}::JSON, '{pointer or '$'}')" for number in (whole_number, part_number))
+        if isinstance(value, dict):
+            tests.append(f"{whole} ^@ '{{'")
+        elif isinstance(value, list):
+            tests.append(_test_containment(whole, part))
+        else:
+            tests.append(_compare_scalars(whole, part))
+    if not tests:
+        whole, part = (f"json_extract(${number}::JSON, '$')" for number in (whole_number, part_number))
+        tests.append(_test_containment(whole, part))
+    return f"CASE WHEN $1::JSON IS NOT NULL AND $2::JSON IS NOT NULL THEN coalesce({' AND '.join(tests)}, false) END"
 
 
 RULES: Final = (

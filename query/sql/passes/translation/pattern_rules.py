@@ -1,4 +1,4 @@
-"""Rules for regular expressions, which translate PostgreSQL's patterns for DuckDB's engine, RE2."""
+"""Rules for LIKE with an array, and for regular expressions, which are translated for DuckDB's engine, RE2."""
 
 import re
 from itertools import pairwise
@@ -6,6 +6,7 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
+from ...binding.postgres.spelling import QUANTIFIED_LIKES
 from ...syntax.quoting import quote_literal
 from .rule_actions import TEXT, guard, read_constant, with_constant
 from .rules import BOTH, Call, Rule
@@ -167,7 +168,20 @@ def _split(call: Call, flags: str) -> str:
     return _guard_empty_match(call, "true", _guard_length(call, f"g{flags}", parts))
 
 
+def _match_patterns(call: Call) -> str:
+    """Translate `x LIKE ANY (array)` and its relatives, which are null if only a null could decide them."""
+    operator, _, quantifier = call.name.removeprefix("~").rpartition("_")
+    deciding = quantifier == "any"
+    text = "$1::VARCHAR" if call.types[0] in {"BLOB", "NULL"} else "$1"
+    given = f"[{{text: {text}, patterns: $2::VARCHAR[]}}]"  # DuckDB allows no subquery in a lambda.
+    matches = rf"list_transform(_given['patterns'], lambda _pattern: {operator}_escape(_given['text'], _pattern, '\'))"
+    result = f"""CASE WHEN list_contains(_matches, {deciding}) THEN {deciding}
+        WHEN list_count(_matches) = len(_matches) THEN {not deciding} END"""
+    return f"list_transform(list_transform({given}, lambda _given: {matches}), lambda _matches: {result})[1]"
+
+
 RULES: Final = (
+    Rule(" ".join(QUANTIFIED_LIKES), 2, _match_patterns),
     # DuckDB parses the operator ~ as `regexp_matches`, and `rewriting.py` renames PostgreSQL's function of that name.
     Rule("regexp_matches regexp_like", None,
         with_constant(3, lambda call, flags: f"$1 ~ ({_build_pattern(call, flags)})")),

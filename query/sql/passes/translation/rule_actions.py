@@ -5,9 +5,10 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from ...syntax.constant_times import get_cast_type, read_text
+from ...syntax.constant_times import get_arguments, get_cast_type, read_text
+from ...syntax.expressions import get_function
 from ...syntax.quoting import quote_literal
-from ...syntax.syntax_tree import get_node
+from ...syntax.syntax_tree import Json, get_node
 from ..draft import Purpose
 from .rules import Call
 
@@ -35,9 +36,15 @@ def read_constant(call: Call, number: int) -> str | None:
     """Return the text of an operand. It is empty if that is missing, null or not known yet, and None if it varies."""
     if number > len(call.operands):
         return ""
-    operand = call.operands[number - 1]
+    return _fold_text(call, call.operands[number - 1])
+
+
+def _fold_text(call: Call, operand: Json) -> str | None:
     while get_cast_type(operand) in {"TEXT", "VARCHAR"}:
         operand = get_node(operand, "child")
+    if get_function(operand) in {"||", "concat"}:
+        parts = [_fold_text(call, part) for part in get_arguments(operand)]
+        return None if None in parts else "".join(filter(None, parts))
     is_pending = operand["class"] == "PARAMETER" and call.draft.purpose is Purpose.DESCRIBE
     is_null = call.rewriter.types.find(operand) == "NULL"
     return "" if is_pending or is_null else read_text(operand, call.draft.inputs)

@@ -31,8 +31,11 @@ KINDS = {
     "xid": "oid",
 }
 """All other types become text."""
-PSEUDO_TYPES = ["anyarray", "cstring", "_cstring", "internal", "record", "_record", "unknown", "void"]
-"""The types' functions take these, and Npgsql loads some of them."""
+PSEUDO_TYPES = [
+    *("anyarray", "cstring", "_cstring", "internal", "record", "_record", "unknown", "void"),
+    *("event_trigger", "trigger"),
+]
+"""The types' functions take the first ones, and Npgsql loads some of them. Clients filter functions by the others."""
 TABLE_FUNCTIONS = [
     "aclexplode",
     "pg_get_keywords",
