@@ -1,0 +1,82 @@
+"""The commands and statements of the guides to Debezium and the OpenTelemetry Collector give right results.
+
+`tests/programs/test_debezium_guide.py` runs the former with the real programs.
+"""
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.support import change_guide as guide
+from tests.support.connect_records import decimal, envelope, struct, temporal
+from tests.support.markdown import DOCS, find_code_blocks
+from tests.support.polling import wait_until
+
+pytestmark = pytest.mark.clients
+
+COMMIT_MS = 1_767_700_000_000
+
+
+def make_payment(number, amount, day, amount_name="amount"):
+    paid = temporal("ZonedTimestamp", f"2026-01-0{day}T10:00:00.000000Z")
+    customer = {"type": "int32"}, number % 2
+    return {"id": ({"type": "int32"}, number), "customer": customer, amount_name: decimal(amount, 8), "paid": paid}
+
+
+def send(node, table, changes, commit_ms):
+    """Produce pairs of an operation and a row as Debezium does."""
+    records = []
+    for op, row in changes:
+        schema, columns = struct(**row)
+        source = struct(connector=({"type": "string"}, "postgresql"), ts_ms=({"type": "int64"}, commit_ms))
+        after = schema, None if op == "d" else columns
+        value = envelope(before=(schema, None), after=after, source=source, op=({"type": "string"}, op))
+        key = envelope(id=row["id"]).decode()
+        records.append({"key": key, "value": json.loads(value)})
+        if op == "d":
+            records.append({"key": key, "value": None})
+    node.post_json(f"/api/v1/topics/shop.public.{table}/records", {"records": records})
+
+
+def test_the_examples_for_debezium_count_each_row_once(served):
+    def query(text):
+        return [[*row.values()] for row in guide.query_strictly(served, text)]
+
+    guide.run_commands(served, guide.CREATE_TOPICS)
+    customers = [{"id": ({"type": "int32"}, n), "country": ({"type": "string"}, c)} for n, c in enumerate(["DE", "FR"])]
+    send(served, "customer", [("r", row) for row in customers], COMMIT_MS)
+    snapshot = [make_payment(1, "1.25", 2), make_payment(2, "2.50", 1), make_payment(3, "4.00", 2)]
+    send(served, "payment", [("r", row) for row in snapshot], COMMIT_MS)
+    guide.run_commands(served, guide.PROPOSE)
+    query(guide.CREATE_VIEW)
+    changes = [("c", make_payment(4, "8.00", 1)), ("u", make_payment(1, "16.00", 2)), ("d", snapshot[2])]
+    send(served, "payment", changes, COMMIT_MS + 60_000)
+
+    first_day, second_day = "2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"
+    assert sorted(query(guide.BY_CUSTOMER)) == [[0, 10.5], [1, 16]]
+    assert query(guide.BY_DAY) == [[first_day, 10.5], [second_day, 16]]
+    assert [*guide.query_strictly(served, guide.OWN_COLUMNS)[0]] == ["id", "customer", "amount", "paid"]
+    is_complete = "SELECT name FROM information_schema.materialized_views WHERE complete_before >= '2026-01-06 11:47'"
+    wait_until(lambda: query(is_complete), what="the view")
+    assert query(guide.SALES) == [[first_day, "DE", 2, 10.5], [second_day, "FR", 2, 5.25]]
+
+    send(served, "payment", [("u", make_payment(2, "32.00", 1, "total"))], COMMIT_MS + 120_000)
+    assert query(guide.RENAMED_TOTAL) == [[56]]
+    with pytest.raises(RuntimeError, match="UNRELIABLE_RESULT"):
+        query(guide.BY_CUSTOMER)
+
+
+def test_the_example_for_opentelemetry_returns_each_span_of_a_batch(served):
+    def make_span(name, second):
+        start_ns = int(datetime(2026, 1, 5, 10, 0, second, tzinfo=UTC).timestamp()) * 10**9
+        return {"name": name, "startTimeUnixNano": str(start_ns), "endTimeUnixNano": str(start_ns + 2_500_000)}
+
+    scopes = [{"spans": [make_span("b", 2), make_span("a", 1)]}, {"spans": [make_span("d", 4)]}]
+    batch = {"resourceSpans": [{"scopeSpans": scopes}, {"scopeSpans": [{"spans": [make_span("c", 3)]}]}]}
+    served.post_json("/api/v1/topics", {"name": "spans"})
+    served.post_json("/api/v1/topics/spans/records", {"records": [{"value": batch}]})
+    (text,) = find_code_blocks((DOCS / "guides" / "metrics-agents.md").read_text(), "sql")
+    rows = guide.query_strictly(served, text)
+    assert [(row["name"], row["duration_ms"]) for row in rows] == [(name, 2.5) for name in "abcd"]
+    assert rows[0]["began"].startswith("2026-01-05T10:00:01")
