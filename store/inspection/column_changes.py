@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
+from ..decoding.resolution import resolve
 from ..decoding.table_versions import TableVersion
 from ..model.fields import Field
 
@@ -23,11 +24,16 @@ class ChangeKind(Enum):
 
 
 class ColumnChange(NamedTuple):
-    """Why a version lacks the column `name`. A renamed column has its two names in `renaming`, the later one first."""
+    """Why a version lacks the column `name`.
+
+    `renaming` has the two names of a renamed column, the later one first, unless the other name is in doubt.
+    """
 
     kind: ChangeKind
     name: str
     renaming: tuple[str, str] | None = None
+    is_filled: bool = False
+    """Whether the field's binding gives these rows an Avro default instead of null."""
 
 
 def find_change(versions: Sequence[TableVersion], position: int, field: Field) -> ColumnChange | None:
@@ -35,6 +41,15 @@ def find_change(versions: Sequence[TableVersion], position: int, field: Field) -
     version = versions[position]
     if version.has_field(field):
         return None
+    change = _explain_absence(versions, position, field)
+    name = version.name_column(field)
+    if name is None or version.outline is None or not resolve(field, version.outline).has_default:
+        return change
+    return (change or ColumnChange(ChangeKind.ADDED, name))._replace(is_filled=True)
+
+
+def _explain_absence(versions: Sequence[TableVersion], position: int, field: Field) -> ColumnChange | None:
+    version = versions[position]
     later = _find_holder(versions[position + 1 :], field)
     if later is not None:
         return _explain_later_column(version, *later)
@@ -57,39 +72,50 @@ def _find_holder(versions: Iterable[TableVersion], field: Field) -> tuple[TableV
 def _explain_later_column(version: TableVersion, later: TableVersion, name: str) -> ColumnChange | None:
     if later.root != version.root:  # The connector has begun or ceased to flatten its events.
         return ColumnChange(ChangeKind.ADDED, name)
-    former_name = _match_names(version, later).get(name)
-    if former_name is not None:
-        return ColumnChange(ChangeKind.RENAMED, name, (name, former_name))
+    candidates = _match_names(version, later)
+    if name in candidates:
+        return ColumnChange(
+            ChangeKind.RENAMED, name, (name, candidates[name][0]) if len(candidates[name]) == 1 else None
+        )
     column = later.columns[name]
     return None if column.is_optional and not column.has_default else ColumnChange(ChangeKind.ADDED, name)
 
 
 def _explain_earlier_column(version: TableVersion, earlier: TableVersion, name: str) -> ColumnChange:
     if earlier.root == version.root:
-        for new_name, former_name in _match_names(earlier, version).items():
-            if former_name == name:
+        for new_name, former_names in _match_names(earlier, version).items():
+            if former_names == [name]:
                 return ColumnChange(ChangeKind.RENAMED, name, (new_name, name))
     return ColumnChange(ChangeKind.DROPPED, name)
 
 
-def _match_names(old: TableVersion, new: TableVersion) -> dict[str, str]:
-    """Return the former name of each column that may have been renamed.
+def _match_names(old: TableVersion, new: TableVersion) -> dict[str, list[str]]:
+    """Return the columns that may have been renamed, each with its possible former names, or none if all are unlikely.
 
     A renamed column usually keeps its place between the other columns. Some databases can also move it.
     """
+
+    def select_same_type(name: str, former_names: Iterable[str]) -> list[str]:
+        return [former for former in former_names if old.columns[former].type_name == new.columns[name].type_name]
+
     vanished, appeared = _group_by_place(old, new), _group_by_place(new, old)
-    former_names: dict[str, str] = {}
+    candidates: dict[str, list[str]] = {}
     unmatched: list[str] = []
     for place, names in vanished.items():
-        successors = appeared.get(place, [])
-        former_names.update(zip(successors, names, strict=False))
-        unmatched += names[len(successors) :]
-    for former_name in unmatched:
-        type_name = old.columns[former_name].type_name
-        for name, column in new.columns.items():
-            if name not in old.columns and column.type_name == type_name:
-                former_names.setdefault(name, former_name)
-    return former_names
+        pairs = [*zip(appeared.get(place, []), names, strict=False)]
+        is_in_order = len(pairs) == len(names) and all(select_same_type(name, [former]) for name, former in pairs)
+        for name, former_name in pairs:
+            # If a neighbour was dropped too, the order does not show which column has remained.
+            candidates[name] = [former_name] if is_in_order else select_same_type(name, names)
+        if not is_in_order:
+            unmatched += names
+    certain_names = {names[0] for names in candidates.values() if len(names) == 1}
+    unmatched = [name for name in unmatched if name not in certain_names]
+    for name in new.columns:
+        former_names = select_same_type(name, unmatched)
+        if former_names and name not in old.columns and not candidates.get(name):
+            candidates[name] = former_names
+    return candidates
 
 
 def _group_by_place(version: TableVersion, other: TableVersion) -> dict[int, list[str]]:

@@ -134,7 +134,8 @@ class _ChangeTracer(ColumnTracer[_Read]):
             lacking_versions = lacking_versions & versions if run else versions
             # Once every row has been sent again, no version has the former name.
             is_former_name = position > 0 and not run and all(one.change.kind is ChangeKind.UNKNOWN for one in missing)
-            if not missing:
+            # A default in the place of an absent column would hide the other operands, or their real nulls.
+            if not missing or any(one.change.is_filled for one in missing):
                 reads += run + own
                 run = []
             elif is_former_name or not lacking_versions:

@@ -21,10 +21,16 @@ def describe_missing(
     def name_field(name: str) -> str:
         return FieldPath((*root, name)).text
 
-    if change.renaming is not None:
+    if change.is_filled:
+        reason = "These rows read the default in another version's schema instead, also inside coalesce."
+        remedy = f"If the source table no longer has that column, omit it from the statement. Otherwise {_RESEND}."
+    elif change.renaming is not None:
         new_name, former_name = change.renaming
         reason = f"The source table's column {former_name!r} seems to have been renamed to {new_name!r}."
         remedy = f"Read coalesce({name_field(new_name)}, {name_field(former_name)}), or {_RESEND}."
+    elif change.kind is ChangeKind.RENAMED:
+        reason = "The column has taken the place of one that the source table no longer has."
+        remedy = f"If it was renamed, read coalesce({name_field(change.name)}, FORMER_NAME). Otherwise {_RESEND}."
     elif change.kind is ChangeKind.ADDED:
         reason = "The column was added after these records, with values for which the connector has sent no events."
         remedy = f"To get the values, {_RESEND}."

@@ -204,6 +204,43 @@ async def test_a_renamed_column_affects_the_results_that_read_one_of_its_names(t
             await capture.fail("SELECT sum(@amount) FROM LATEST")
 
 
+async def test_a_column_that_is_renamed_beside_a_dropped_one_is_not_mistaken_for_that(tmp_path):
+    async with capture_tables(tmp_path, [("json", "plain"), ("avro", "plain")]) as captures:
+        for capture in captures:
+            table = capture.table
+            table.columns[1:] = [SourceColumn("state", "string")]
+            await table.send("u", [{"id": 1, "state": "paid"}])
+            assert table.format("coalesce(@state, @status)") in await capture.fail("SELECT count(@state) FROM LATEST")
+            assert "no longer has" in await capture.fail("SELECT sum(@amount) FROM LATEST")
+
+        capture = await create_table(captures[0].one, "json", "plain", columns=(AMOUNT, SourceColumn("weight")))
+        await capture.table.send("r", [{"id": n, "amount": 10, "weight": 1} for n in range(3)])
+        capture.table.columns[1:] = [SourceColumn("mass")]
+        await capture.table.send("u", [{"id": 1, "mass": 1}])
+        assert "coalesce(payload.after.mass, FORMER_NAME)" in await capture.fail("SELECT sum(@mass) FROM LATEST")
+        assert await capture.read("SELECT sum(coalesce(@mass, @weight)) FROM LATEST") == [(3,)]
+
+
+async def test_an_avro_default_in_the_place_of_an_absent_column_never_passes_in_silence(tmp_path):
+    async with view_node(tmp_path) as one:
+        capture = await create_table(one, "avro", "plain", columns=[SourceColumn("weight", default=2)])
+        table = capture.table
+        await table.send("r", [{"id": n, "weight": 10} for n in range(3)])
+        table.columns[1:] = [SourceColumn("mass", default=2)]
+        await table.send("u", [{"id": 1, "mass": None}])
+        both = "SELECT sum(coalesce(@mass, @weight)) FROM LATEST"
+        assert "Read coalesce" not in await capture.fail(both)
+        await table.send("u", [{"id": n, "mass": 10} for n in (0, 2)])
+        await capture.fail(both)
+        assert await capture.read("SELECT sum(@mass) FROM LATEST") == [(20,)]
+
+        table.columns.append(SourceColumn("note"))
+        await table.send("u", [{"id": 0, "note": 5}])
+        table.columns[-1] = SourceColumn("note", default=7)
+        await table.send("u", [{"id": 1, "note": 5}])
+        assert "1 of 3 rows" in await capture.fail("SELECT sum(@note) FROM LATEST")
+
+
 async def test_a_column_that_is_extracted_from_json_is_checked_too(tmp_path):
     async with capture_tables(tmp_path, [("json", "plain")]) as (capture,):
         capture.table.columns[1] = TOTAL
