@@ -61,7 +61,9 @@ class JavaProgram:
     def log(self) -> str:
         return self._log.read_text(errors="replace")
 
-    def wait_until(self, condition: Callable[[], object], *, what: str, deadline_s: float = 240.0) -> None:
+    def wait_until(
+        self, condition: Callable[[], object], *, what: str, deadline_s: float = 240.0, pause_s: float = 0.01
+    ) -> None:
         """Wait for a condition.
 
         At the deadline, or if the program exits, raise `AssertionError` with its log's tail.
@@ -72,7 +74,7 @@ class JavaProgram:
             return condition()
 
         try:
-            wait_until(is_true, deadline_s=deadline_s, what=what)
+            wait_until(is_true, deadline_s=deadline_s, what=what, pause_s=pause_s)
         except AssertionError as error:
             error.add_note(self.log()[-8000:])
             raise

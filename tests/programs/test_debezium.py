@@ -7,15 +7,13 @@ import sys
 import pytest
 
 from tests.support.markdown import DOCS
-from tests.support.ports import free_ports
 from tests.support.postgresql_server import run_postgresql
 
-from .java_programs import JavaProgram, jars, write_properties
+from .debezium_worker import start_debezium
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
 
 TOPIC = "shop.public.payment"
-CONNECT = "org.apache.kafka.connect"
 ROWS = """
     SELECT i, 'customer ' || i % 37, (i * 7919 % 20000 - 5000) / 100.0, DATE '2026-01-01' + i % 90,
         TIMESTAMP '2026-01-05 10:00:00.123456' + i * INTERVAL '1 minute', nullif(i % 3, 0) = 1
@@ -49,31 +47,6 @@ COPY = f"""
 """
 
 
-def start_debezium(node, folder, port):
-    """Start a worker with only the settings that have no default."""
-    worker = {
-        "bootstrap.servers": node.kafka,
-        "listeners": f"http://127.0.0.1:{free_ports(1)[0]}",
-        "key.converter": f"{CONNECT}.json.JsonConverter",
-        "value.converter": f"{CONNECT}.json.JsonConverter",
-        "offset.storage.file.filename": folder / "offsets",
-        "plugin.path": jars().with_name("debezium"),
-        "plugin.discovery": "service_load",
-    }
-    connector = {
-        "name": "shop",
-        "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
-        "topic.prefix": "shop",
-        "plugin.name": "pgoutput",
-        "database.hostname": "127.0.0.1",
-        "database.port": port,
-        "database.user": "postgres",
-        "database.dbname": "postgres",
-    }
-    files = [write_properties(folder / f"{at}.properties", one) for at, one in enumerate((worker, connector))]
-    return JavaProgram(folder, f"{CONNECT}.cli.ConnectStandalone", *files)
-
-
 def test_the_latest_records_equal_the_table_after_updates_and_deletions(own_node, tmp_path):
     def query(text):
         result = own_node.post_json("/api/v1/sql", {"q": text})
@@ -86,7 +59,7 @@ def test_the_latest_records_equal_the_table_after_updates_and_deletions(own_node
     own_node.start()
     with run_postgresql() as (port, run):
         run(CREATE)
-        with start_debezium(own_node, tmp_path, port) as program:
+        with start_debezium(own_node, tmp_path, port, {"shop": {}}) as program:
             program.wait_until(lambda: count_records() == 1000, what="the snapshot")
             assert query(COPY) == json.loads(run(SOURCE))
             run(CHANGES)
