@@ -299,6 +299,7 @@ class TopicAdmin:
             raise InvalidConfigError(
                 "delay.ms is no topic setting. Change it with CREATE OR REPLACE MATERIALIZED VIEW."
             )
+        self._check_compaction(topic, changes)
         after = await self._apply_changes(topic.configs, changes)
         if topic.is_materialized:
             check_view_settings(name, topic.configs, after)
@@ -475,17 +476,22 @@ class TopicAdmin:
         return requested
 
     def _check_policy(self, topic: Topic, after: Mapping[str, str]) -> None:
-        """Reject compaction of a topic with runs, which would keep the values that compaction removes from the log.
-
-        Also reject `late.policy=reject` on a topic with sources. Raises: InvalidRequestError, PolicyViolationError.
-        """
+        """Reject `late.policy=reject` on a topic with sources. Raises: PolicyViolationError."""
         if topic.topic_id.bytes in self._catalog.sync.sources and late_policy(after) is LatePolicy.REJECT:
             raise make_late_policy_error(topic.name)
-        is_enabling = is_compacted(after) and not is_compacted(topic.configs)
+
+    def _check_compaction(self, topic: Topic, changes: Mapping[str, str | None]) -> None:
+        """Reject compaction of a topic with runs, which would keep the values that compaction removes from the log.
+
+        This precedes the checks of combined settings, whose remedies would not help. Raises: InvalidRequestError.
+        """
+        policy = {"cleanup.policy": changes.get("cleanup.policy") or "delete"}
+        is_enabling = is_compacted(apply_config_changes({}, policy)) and not is_compacted(topic.configs)
         if is_enabling and self._catalog.get_manifests(topic.topic_id.bytes):
             raise InvalidRequestError(
                 f"cleanup.policy: topic {topic.name!r} cannot become compacted, because it has runs (sealed Parquet "
-                "files), which keep every record. Create a compacted topic and copy the records into it."
+                "files), which keep every record. Create a compacted topic and copy the records into it, or query "
+                f'"{topic.name}.__latest" for the newest record of each key.'
             )
 
     async def _check_replicas(

@@ -149,7 +149,7 @@ class QuerySnapshots:
                         for partition in local.live.partitions:
                             await partition.wait_indexed(partition.log.stable_offset)
         except TimeoutError as error:
-            raise self.indexes.make_wait_error(local, _describe_index_timeout()) from error
+            raise self.indexes.make_wait_error(local, _describe_index_timeout(local)) from error
 
     def _check_worth_waiting(self, local: LocalTopic) -> None:
         """Raise IndexingError if the index waits for a seal, and another replica may serve the query before that."""
@@ -221,10 +221,12 @@ class QuerySnapshots:
                     # A tick's cut is committed on the partition's leader, but may not have reached this replica yet.
                     await partition.wait_indexed(max(partition.log.stable_offset, tick.cut_offset(partition.partition)))
         except TimeoutError as error:
-            message = (
-                f"This replica did not catch up with the leader within {FRESH_DEADLINE_S:g} s. Retry, or query"
-                " another node."
-            )
+            message = _describe_index_timeout(local)
+            if self.topics.other_replicas(local.topic.topic_id):
+                message = (
+                    f"This replica did not catch up with the leader within {FRESH_DEADLINE_S:g} s. Retry, or query"
+                    " another node."
+                )
             raise self.indexes.make_wait_error(local, message) from error
         await self._find_erased(local, span, live.partitions)
         return self._capture_indexed(local, span, live, tick, after)
@@ -240,7 +242,7 @@ class QuerySnapshots:
                 for partition in live.partitions:
                     await partition.wait_indexed(partition.log.stable_offset)
         except TimeoutError as error:
-            raise self.indexes.make_wait_error(local, _describe_index_timeout()) from error
+            raise self.indexes.make_wait_error(local, _describe_index_timeout(local)) from error
         await self._find_erased(local, span, live.partitions)
         return self._capture_indexed(local, span, live, local.history.sealed, after)
 
@@ -434,8 +436,11 @@ def is_sealed(local: LocalTopic, span: TimeRange) -> bool:
     return sealed.number > 0 and span.end_ms <= sealed.watermark_ms + 1
 
 
-def _describe_index_timeout() -> str:
-    return f"The live index did not catch up with the log within {FRESH_DEADLINE_S:g} s. Retry later."
+def _describe_index_timeout(local: LocalTopic) -> str:
+    return (
+        f"The live index of topic {local.topic.name!r} did not catch up with its log within {FRESH_DEADLINE_S:g} s."
+        " After a restart, the node is rebuilding that index. Retry later."
+    )
 
 
 def overlaps(left: TimeRange, right: TimeRange) -> bool:

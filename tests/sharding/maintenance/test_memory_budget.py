@@ -239,6 +239,16 @@ async def test_the_log_and_a_failed_query_name_a_paused_index_as_the_cause(tmp_p
         assert str(raised.value) in caplog.text
 
 
+async def test_a_single_node_that_is_behind_names_its_index_and_no_other_node(tmp_path, monkeypatch):
+    async with start_node(tmp_path) as one:
+        topic = await one.node.create("alone", partitions=1)
+        monkeypatch.setattr("sharding.streams.query_snapshots.catch_up", lambda *_: asyncio.Event().wait())
+        monkeypatch.setattr("sharding.streams.query_snapshots.FRESH_DEADLINE_S", 0.01)
+        with pytest.raises(TimedOutError, match="index of topic 'alone'") as raised:
+            await one.count(topic)
+        assert "another node" not in str(raised.value)
+
+
 async def test_splits_are_sealed_while_live_indexes_are_paused(tmp_path: Path) -> None:
     async with start_node(tmp_path) as one:
         topic = await one.node.create(partitions=1, lateness_ms="50")

@@ -227,8 +227,9 @@ async def test_operations_incompatible_with_compaction_are_rejected(tmp_path: Pa
         stream = await node.create("s", **CONFIGS)
         await node.append(stream, 0, [clock.now_ms()])
         await node.seal(stream)
-        with pytest.raises(InvalidRequestError, match=r"'s'.* runs"):
-            await node.node.topic_admin.set_topic_configs("s", {"cleanup.policy": "compact", "view.enabled": "false"})
+        for others in ({}, {"view.enabled": "false"}, {"runs.enabled": "true"}):
+            with pytest.raises(InvalidRequestError, match=r"'s'.* runs.*s\.__latest"):
+                await node.node.topic_admin.set_topic_configs("s", {"cleanup.policy": "compact", **others})
 
 
 def run_files(folder):
