@@ -19,6 +19,7 @@ from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.binding.postgres.types import BY_OID, PgType
 from query.sql.binding.postgres.zones import localize
 from query.sql.syntax.number_texts import DECIMAL_DIGITS_MAX
+from query.sql.syntax.time_spellings import respell_time
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.model.timestamps import NanosecondTime
 
@@ -131,7 +132,7 @@ def _parse_timestamp(text: str, kind: PgType, session_zone: tzinfo) -> object:
     """Parse a date or timestamp. As in PostgreSQL, the types without a time zone ignore one."""
     if text.lower() in _INFINITE_TIMES:
         return text.lower()
-    if (found := _TIMESTAMP.fullmatch(text)) is None:
+    if (found := _TIMESTAMP.fullmatch(respell_time(text, "TIMESTAMP"))) is None:
         raise ValueError("use ISO 8601 and a year from 1 to 9999")
     day, clock, below_us, zone = found.groups("")
     parsed = datetime.fromisoformat(f"{day}T{clock or '00:00'}{'Z' if zone in {'', 'UTC'} else zone}")
@@ -146,12 +147,13 @@ def _parse_timestamp(text: str, kind: PgType, session_zone: tzinfo) -> object:
 
 
 def _parse_interval(text: str, zone: tzinfo) -> timedelta | str:
+    text = respell_time(text, "INTERVAL")
     if not text or (found := _INTERVAL.fullmatch(text)) is None:
         return text.replace(" +", " ")  # DuckDB accepts no plus sign.
     days, sign, hours, minutes, seconds = found.groups("0")
     clock = timedelta(hours=int(hours), minutes=int(minutes), seconds=float(seconds))
     total = timedelta(days=int(days)) + (-clock if sign == "-" else clock)
-    return total if zone is UTC or total.days == int(days) else text.replace(" +", " ")  # A day can have 23 hours.
+    return total if zone is UTC or total.days == int(days) else text  # A day can have 23 hours.
 
 
 def _parse_array(text: str, element: PgType, zone: tzinfo) -> list[object]:

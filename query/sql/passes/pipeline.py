@@ -50,6 +50,7 @@ from .numeric_text import keep_fractions, keep_joined_fractions, reject_rounded_
 from .record_texts import convert_record_texts
 from .spaced_offsets import accept_spaced_offsets
 from .tie_breaking import break_ties, nest_sorted_unions, order_first_and_last
+from .translation.range_frames import advance_range_frames
 from .translation.statements import name_columns, translate_expressions
 
 
@@ -170,6 +171,9 @@ PASSES: Final[Sequence[Pass]] = (
     # Place: after the passes that add an order. `_push_down` recognizes the forms that it writes.
     # Purposes: an order changes no type. It adds a macro, so each step gets it instead of the template.
     Pass(break_ties, _RUNNING),
+    # Place: after `break_ties`, which needs a window in the SELECT that reads the topic.
+    # Purposes: it changes no type, and a materialized view has no window functions.
+    Pass(advance_range_frames, Purpose.RUN),
     # Place: before `_push_down`, which evaluates constants, and would get the wrong hour from `date_trunc`.
     # Purposes: the type stays. It adds a macro, so each step gets it instead of the template.
     Pass(_separate_constant_hours, _RUNNING),

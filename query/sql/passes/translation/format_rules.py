@@ -21,12 +21,17 @@ _PRINTED: Final = _PARSED | {
     "WW": "printf('%02d', (dayofyear($1) + 6) // 7)",
 }  # fmt: skip
 """The code of `strftime`, or else the template, for each field."""
-_OTHERS: Final = "SSSS Y,YYY YYY Y IYY IY IDDD I BC AD B.C. A.D. A.M. P.M. CC J RM TZ FX TM FF1 FF2 FF4 FF5"
+_OTHERS: Final = "SSSS Y,YYY YYY Y IYY IY IDDD I BC AD B.C. A.D. A.M. P.M. CC J RM TZ FX FF1 FF2 FF4 FF5"
 _FIELDS: Final = "|".join(map(re.escape, sorted([*_PRINTED, *_OTHERS.split()], key=len, reverse=True)))
+_PREFIX: Final = "FM|fm|TM|tm"
+"""`TM` translates names, which in the locale C only removes their padding."""
 _TIME_TOKEN: Final = re.compile(
-    rf'(?s)(FM|fm)?((?:Month|Mon|Day|Dy|{_FIELDS}|{_FIELDS.lower()})(?:TH|th|SP)?)|"((?>\\.|[^"])*+)"?|(?:FM|fm)?(\\"|.)'
+    rf'(?s)({_PREFIX})?((?:Month|Mon|Day|Dy|{_FIELDS}|{_FIELDS.lower()})(?:TH|th|SP)?)|"((?>\\.|[^"])*+)"?|(?:{_PREFIX})?(\\"|.)'
 )
-_NUMBER: Final = re.compile(r"(FM)?([90][90,]{0,40})(?:\.([90]{1,18}))?( ?%|)")
+_NUMBER_TEXT: Final = r"""(?>FM|fm|"(?>\\.|[^"])*+"|\\"|[^A-Za-z0-9.,"\\])*+"""
+"""Matches the text before or after the digits. Letters must be quoted, because many of them are fields."""
+_NUMBER: Final = re.compile(rf"(?s)({_NUMBER_TEXT})([90][90,Gg]{{0,40}})(?:[.Dd]([90]{{1,18}}))?({_NUMBER_TEXT})")
+_NUMBER_TEXT_TOKEN: Final = re.compile(r'(?s)(FM|fm)|"((?>\\.|[^"])*+)"|(\\"|.)')
 _SPECIFIER: Final = re.compile(r"(?s)%(?:([1-9]\d{0,3})\$)?(-?)(\d{0,6})(.?)|([^%]+)")
 _CONVERSIONS: Final = {
     "s": "again(concat({0}))", "L": "again(quote_nullable(CASE WHEN {0} IS NOT NULL THEN again(concat({0})) END))",
@@ -37,12 +42,14 @@ _CONVERSIONS: Final = {
 def _read_time_format(text: str, codes: dict[str, str]) -> list[tuple[str, str, bool]]:
     """Return the code of each part of a format, its field as it is spelled, and whether it is padded."""
     parts = list[tuple[str, str, bool]]()
-    for fill_mode, field, quoted, other in _TIME_TOKEN.findall(text):
+    for prefix, field, quoted, other in _TIME_TOKEN.findall(text):
         if field and field.upper() not in codes:
             remedy = "OF for the UTC offset" if field.upper() == "TZ" else "strftime() or strptime()"
             raise InvalidQueryError(f"The field {field} of a format is not supported. Use {remedy}.")
         literal = re.sub(r"\\(.)", r"\1", quoted + other).replace("%", "%%")
-        parts.append((codes[field.upper()] if field else literal, field, not fill_mode))
+        is_name = field.upper() in {"MONTH", "DAY"}
+        is_padded = not prefix or (prefix.upper() == "TM" and not is_name)
+        parts.append((codes[field.upper()] if field else literal, field, is_padded))
     return parts
 
 
@@ -81,10 +88,25 @@ def _parse_time(call: Call, text: str) -> str:
     return f"strptime($1, {quote_literal(''.join(codes))})::{'DATE' if call.name == 'to_date' else 'TIMESTAMPTZ'}"
 
 
+def _read_number_text(text: str) -> tuple[str, bool]:
+    """Return an expression for the text beside the digits of a format, and whether `FM` is in it."""
+    tokens = _NUMBER_TEXT_TOKEN.findall(text)
+    literal = "".join(re.sub(r"(?s)\\(.)", r"\1", quoted + other) for _, quoted, other in tokens)
+    # A template would take `$1` for an operand.
+    expression = " || chr(36) || ".join(map(quote_literal, literal.split("$")))
+    return expression, any(fill_mode for fill_mode, _, _ in tokens)
+
+
 def _print_number(call: Call, text: str) -> str:
-    if (found := _NUMBER.fullmatch(text.upper().replace("G", ",").replace("D", ".") or "9")) is None:
-        raise InvalidQueryError(f"The format {text!r} is not supported. Use one like 'FM9,990.00', or printf().")
-    fill_mode, whole, fraction, suffix = found.groups("")
+    if (found := _NUMBER.fullmatch(text or "9")) is None:
+        raise InvalidQueryError(
+            f"The format {text!r} is not supported. Use one like 'FM$9,990.00\" net\"', or printf()."
+        )
+    before, whole, fraction, after = found.groups("")
+    whole = whole.upper().replace("G", ",")
+    prefix, is_filled_before = _read_number_text(before)
+    suffix, is_filled_after = _read_number_text(after)
+    fill_mode = is_filled_before or is_filled_after
     places, scale = whole.replace(",", ""), len(fraction)
     is_binary = call.types[0] in {"DOUBLE", "FLOAT"}
     rounded = f"printf('%.{scale}f', $1)" if is_binary else f"$1::VARCHAR::DECIMAL(38, {scale})::VARCHAR"
@@ -99,9 +121,9 @@ def _print_number(call: Call, text: str) -> str:
         )
     body = f"if(length({digits}) > {len(places)}, '{re.sub('[90]', '#', f'{whole}.{fraction}'.rstrip('.'))}', {body})"
     body = f"regexp_extract(_number, '-') || {body}"
-    body = body if fill_mode else f"lpad({body}, {len(text) - len(suffix) + 1}, ' ')"
+    body = body if fill_mode else f"lpad({body}, {found.start(4) - found.end(1) + 1}, ' ')"
     body = guard("_number LIKE '%n%'", "to_char() takes only finite numbers. Cast others to text.", body)
-    return f"list_transform([{rounded}], lambda _number: {body} || '{suffix}')[1]"
+    return f"list_transform([{rounded}], lambda _number: {prefix} || {body} || {suffix})[1]"
 
 
 def _format(call: Call, text: str) -> str | None:

@@ -9,17 +9,21 @@ from store.model.timestamps import format_nanoseconds
 
 from ...binding.bindings import Column
 from ...binding.postgres.rewriting import rewrite_bytes
-from ...syntax.constant_times import fold_interval_us, fold_months, get_arguments
-from ...syntax.expressions import NULL, get_call_orders, get_integer, get_string, replace_node
+from ...syntax.constant_times import get_arguments
+from ...syntax.expressions import NULL, get_call_orders, get_integer, get_string, make_call, replace_node
 from ...syntax.lexer import tokenize
 from ...syntax.quoting import quote_literal
 from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
 from .rule_actions import COMPARISONS, TEXT, guard, read_constant, reject, with_constant
 from .rules import BOTH, Call, Rule
+from .time_texts import convert_text, respell_constants
 
 _ARRAY: Final = r"\S+\]"
+_NESTED_JSON: Final = 'again("~nested_json"({}))'
+"""Converts a value to JSON as the listener does in a nested result, where bytes are text or base64."""
 _ALIKE: Final = f"{COMPARISONS} greatest least nullif OPERATOR_COALESCE CASE_EXPR"
 _TIME_CASTS: Final = "::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL"
+_READING_TIMES: Final = f"{_TIME_CASTS} {_ALIKE} ::TIME + - age time_bucket generate_series"
 _MISREAD_TIME: Final = r"(?i)^\s*\d\d?[-/ ]\d+[-/ ]\d|\d\s*[ap]m\b|:[\d.]+\s+\S+\s+[a-z]|:\d\d\s+\d+[a-z]"
 """Text from which DuckDB reads a year that is a month, or whose end it ignores."""
 _MISREAD_ZONE: Final = r":[\d.]+\s*([a-fh-tv-z][a-z]t\s*$|(utc|gmt)[-+][0:]*[1-9])"
@@ -136,16 +140,6 @@ def _make_interval(call: Call) -> str | None:
     return " + ".join(parts) if 0 < len(parts) == len(call.operands) else None
 
 
-def _add_interval(call: Call) -> str | None:
-    """Add months, days and the rest in this order, which DuckDB reverses for a negative interval."""
-    time, at = ("$1", 1) if call.types[0] == "TIMESTAMPTZ" else ("$2", 0)
-    if fold_interval_us(call.operands[at], call.draft.inputs) is not None or fold_months(call.operands[at]):
-        return None
-    whole = f"${at + 1}::INTERVAL"
-    months, days = f"date_trunc('month', {whole})", f"date_trunc('day', {whole})"
-    return f" {call.name} ".join((time, months, f"({days} - {months})", f"({whole} - {days})"))
-
-
 def _replace_operands(call: Call, template: str) -> Json:
     """Return an aggregate with other operands, and with its own filter, order and window."""
     own = {name: one for name, one in call.node.items() if name != "alias"}
@@ -158,9 +152,40 @@ def _sum_intervals(call: Call) -> Json | None:
     return None if call.node.get("distinct") else call.fill(total, *(_replace_operands(call, one) for one in parts))
 
 
-def _check_percentile(call: Call) -> None:
-    if any(call.rewriter.types.find(get_node(one, "expression")) == "INTERVAL" for one in get_call_orders(call.node)):
-        raise InvalidQueryError("percentile_cont() takes no intervals. Order by extract(epoch FROM x).")
+def _is_duration(call: Call, key: Json) -> bool:
+    """Return whether a sort key is an interval. In `_ts - $1`, PostgreSQL takes an untyped parameter for a time."""
+    types = call.rewriter.types
+    operands = " ".join(map(types.find_name, get_arguments(key)))
+    is_untyped_difference = types.get_call_name(key) == "-" and re.fullmatch("TIMESTAMP(TZ)? NULL", operands)
+    return types.find(key) == "INTERVAL" or bool(is_untyped_difference)
+
+
+def _interpolate_intervals(call: Call) -> Json | None:
+    """Compute `percentile_cont` from the sorted intervals, because DuckDB interpolates only numbers and times."""
+    keys = [get_node(order, "expression") for order in get_call_orders(call.node)]
+    if len(keys) != 1 or not _is_duration(call, keys[0]):
+        return None
+    clauses = {name: call.node[name] for name in ("order_bys", "filter") if name in call.node}
+    is_array = call.types[0].endswith("]")
+    fractions = "$1::DOUBLE[]" if is_array else "[$1::DOUBLE]"
+    rank = "_fraction * (len(_group['sorted']) - 1)"
+    lower, upper = (f"_group['sorted'][{rounding}({rank})::BIGINT + 1]" for rounding in ("floor", "ceil"))
+    value = f"{lower} + ({upper} - {lower}) * ({rank} - floor({rank}))"
+    value = guard("_fraction NOT BETWEEN 0 AND 1", "A percentile must be between 0 and 1.", value)
+    values = (
+        f"CASE WHEN len(_group['sorted']) > 0 THEN list_transform(_group['fractions'], lambda _fraction: {value}) END"
+    )
+    group = f"{{fractions: {fractions}, sorted: list_filter($2, lambda _value: _value IS NOT NULL)}}"
+    template = f"list_transform([{group}], lambda _group: {values})[1]" + ("" if is_array else "[1]")
+    return call.fill(template, call.operands[0], make_call("list", *keys) | clauses)
+
+
+def _cast_text_to_time(call: Call) -> str:
+    kind = call.name.removeprefix("::")
+    cast = convert_text(kind, "$0" if kind in {"DATE", "INTERVAL"} else _ROUNDED)
+    if kind == "TIMESTAMPTZ":
+        return guard(f"$1 ~ '{_MISREAD_TIME}|{_MISREAD_ZONE}'", _ZONE_ADVICE, cast)
+    return guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE, cast)
 
 
 def _map_elements(call: Call, template: str) -> str:
@@ -228,14 +253,15 @@ def _print_jsonb(call: Call) -> str | None:
     return r"if(contains($0, '\'), json($1)::VARCHAR, $0)" if _reads_jsonb(call) else None
 
 
-def _convert_row(call: Call) -> str:
+def _convert_row(call: Call, conversion: str = "again(to_json({}))") -> str:
     tokens = pairwise(tokenize(call.rewriter.types.find(call.operands[0])))
     names = [one.text for before, one in tokens if one.depth == 1 and before.text in "(,"]
     keys = [quote_literal(re.sub('"("?)', r"\1", one.removeprefix('"'))) for one in names]
     pairs = [(f"'f{at}'", at) if call.types[0] == "TUPLE" else (one, one) for at, one in enumerate(keys, 1)]
     columns = [one for _, source in call.draft.binding.whole_rows for one in source.columns.values()]
     casts = {quote_literal(one.name): "::JSON" * _is_document(one) for one in sorted(columns, key=_is_document)[::-1]}
-    members = ", ".join(f"{key}, again(to_json(struct_extract($1, {at}){casts.get(key, '')}))" for key, at in pairs)
+    values = {key: conversion.format(f"struct_extract($1, {at}){casts.get(key, '')}") for key, at in pairs}
+    members = ", ".join(f"{key}, {value}" for key, value in values.items())
     return f"CASE WHEN $1 IS NOT NULL THEN json_object({members}) END"
 
 
@@ -300,10 +326,9 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
 )  # fmt: skip
 _TIME_RULES: Final[tuple[Rule, ...]] = (
     Rule("::TIMESTAMP ::TIMESTAMPTZ ::TIME", None, _round_time),
-    Rule(f"{_TIME_CASTS} {_ALIKE} ::TIME + - age time_bucket generate_series", None, _read_time_literals),
-    Rule("::TIMESTAMPTZ", "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}|{_MISREAD_ZONE}'", _ZONE_ADVICE, _ROUNDED)),
-    Rule("::TIMESTAMP ::TIME", "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE, _ROUNDED)),
-    Rule(_TIME_CASTS, "VARCHAR", guard(f"$1 ~ '{_MISREAD_TIME}'", _TIME_ADVICE)),
+    Rule(_READING_TIMES, None, respell_constants),
+    Rule(_READING_TIMES, None, _read_time_literals),
+    Rule(f"{_TIME_CASTS} ::TIME", "VARCHAR", _cast_text_to_time),
     Rule("::TIME", "TIMESTAMPTZ", "$1::TIMESTAMP::TIME", BOTH),
     Rule("::VARCHAR", "INTERVAL",
         r"""regexp_replace(regexp_replace(replace($0, 'month', 'mon'), '-1 [a-z]+', '\0s', 'g'),
@@ -311,15 +336,12 @@ _TIME_RULES: Final[tuple[Rule, ...]] = (
     Rule("-", "(DATE|TIMESTAMP|TIMESTAMPTZ) UNKNOWN",
         lambda call: f"again($1 - again($2::{call.types[0]}))" if call.read_text(call.operands[1]) else None),
     Rule("make_interval", None, _make_interval, BOTH),
-    Rule("+ -", "TIMESTAMPTZ INTERVAL", _add_interval),
-    Rule("+", "TIMESTAMPTZ UNKNOWN|INTERVAL TIMESTAMPTZ", _add_interval),
     Rule("-", "TIME TIME", "to_microseconds(date_diff('microsecond', $2, $1))", BOTH),
     Rule("date_trunc", r"\S+ DATE", "again(date_trunc($1, $2::TIMESTAMPTZ))"),
     Rule("date_trunc", 2, _truncate_era),
     Rule("date_trunc", 3, with_constant(1, _truncate_in_zone), BOTH),
-    Rule("quantile_cont", 1, _check_percentile),
+    Rule("quantile_cont", 1, _interpolate_intervals),
     Rule("sum", "INTERVAL", _sum_intervals),
-    Rule("generate_series", r"DATE (DATE|UNKNOWN) \S+", "generate_series($1::TIMESTAMPTZ, $2::TIMESTAMPTZ, $3)"),
     Rule("make_date", 3, "make_date($1 + ($1 < 0)::INT, $2, $3)"),
     Rule("statement_timestamp", 0, "now()", BOTH),
 )  # fmt: skip
@@ -332,6 +354,7 @@ _ARRAY_RULES: Final[tuple[Rule, ...]] = (
     Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+",
         lambda call: None if get_integer(call.operands[1]) else "($1)[greatest($2, 0)]"),
     Rule("ARRAY_SLICE", rf"{_ARRAY} \S+ \S+", _slice_array),
+    Rule("::VARCHAR", r"(STRUCT|MAP)(\[\d*\])+", f"{_NESTED_JSON.format('$1')}::VARCHAR"),
     Rule("::VARCHAR", _ARRAY, _print_array),
     Rule("array_to_string", f"{_ARRAY} .+", _join_array),
     Rule("array_length", 2, "nullif($0, 0)"),
@@ -350,7 +373,14 @@ _JSON_RULES: Final[tuple[Rule, ...]] = (
     Rule("to_json", r"TIMESTAMP\w*", r"to_json(regexp_replace(replace($1::VARCHAR, ' ', 'T'), '[-+]\d\d$', '\0:00'))"),
     Rule("to_json array_to_json", r"VARCHAR(\[\])?", _nest_document),
     Rule("::VARCHAR", "JSON", _print_jsonb),
-    Rule("@> <@", "VARCHAR UNKNOWN", reject("JSON containment is not supported. Use ->> or jsonb_array_elements().")),
+    Rule("~nested_json", "BLOB", """CASE WHEN $1 IS NOT NULL
+        THEN coalesce(to_json(try(decode($1))), json_object('base64', base64($1))) END"""),
+    Rule("~nested_json", _ARRAY, lambda call: f"to_json({_map_elements(call, _NESTED_JSON.format('{0}'))})"),
+    Rule("~nested_json", "STRUCT", lambda call: _convert_row(call, _NESTED_JSON)),
+    Rule("~nested_json", "MAP", f"""CASE WHEN $1 IS NOT NULL THEN to_json(list_transform(list_zip(
+        {_NESTED_JSON.format('map_keys($1)')}::JSON[], {_NESTED_JSON.format('map_values($1)')}::JSON[]),
+        lambda _entry: json_array(_entry[1], _entry[2]))) END"""),
+    Rule("~nested_json", 1, "again(to_json($1))"),
     Rule("to_json", "INTERVAL", "to_json(again($1::VARCHAR))"),
     Rule("to_json", "DOUBLE|FLOAT",
         "CASE WHEN isfinite($1) THEN again($1::VARCHAR)::JSON ELSE to_json(again($1::VARCHAR)) END"),
@@ -372,6 +402,6 @@ _JSON_RULES: Final[tuple[Rule, ...]] = (
     Rule("json_array_elements", 1, "unnest(json_extract($1, '$[*]'))", BOTH),
     Rule("json_array_elements_text", 1, "unnest(json_extract_string($1, '$[*]'))", BOTH),
     Rule(f"|| @> <@ greatest least SUBQUERY {COMPARISONS}", r"(?=.*JSON)((JSON|UNKNOWN)(\[\])* ?)+", reject(
-        "JSON values cannot be compared or joined. Use ->>, json_contains() or json_merge_patch().")),
+        "JSON values cannot be compared or joined. Use ->>, @> or json_merge_patch().")),
 )  # fmt: skip
 RULES: Final = (*_TEXT_RULES, *_TIME_RULES, *_ARRAY_RULES, *_JSON_RULES)

@@ -162,7 +162,7 @@ class Rewriter:
                 self._visit(one, queries)
         elif isinstance(value, dict) and (node := cast("Json", value)).get("class") != "TYPE":
             is_query = "cte_map" in node
-            for name in sorted(node, key=lambda one: _CLAUSE_ORDER.get(one, 3)) if is_query else node:
+            for name in sorted(node, key=lambda one: _CLAUSE_ORDER.get(one, 3)) if is_query else [*node]:
                 if type(node[name]) in {dict, list}:
                     self._visit(node[name], [*queries, node] if is_query else queries)
             if "class" in node and id(node) not in self.types.calls:

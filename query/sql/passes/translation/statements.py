@@ -25,9 +25,10 @@ from ...syntax.expressions import (
 )
 from ...syntax.syntax_tree import Json, get_node, get_nodes, walk
 from ..draft import Draft
-from . import format_rules, function_rules, numbers, pattern_rules, row_values, zone_rules
+from . import calendar_rules, format_rules, function_rules, json_rules, numbers, pattern_rules, row_values, zone_rules
 from .expression_types import ExpressionTypes
 from .parameters import add_inference
+from .range_frames import type_range_frames
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
 from .whole_parameters import restore_integers
 
@@ -44,7 +45,16 @@ def _name_type(call: Call) -> str:
     return f"'{next((one.sql_name for one in TYPES if one.name == name), name)}{'[]' * len(bracket)}'"
 
 
-_MODULES: Final = (row_values, zone_rules, pattern_rules, function_rules, format_rules, numbers)
+_MODULES: Final = (
+    row_values,
+    zone_rules,
+    pattern_rules,
+    json_rules,
+    function_rules,
+    calendar_rules,
+    format_rules,
+    numbers,
+)
 _RULES: Final = index_rules([*(rule for one in _MODULES for rule in one.RULES), Rule("pg_typeof", 1, _name_type)])
 
 
@@ -86,6 +96,7 @@ def translate_expressions(draft: Draft) -> bool:
         _reject_json_keys(rewriter.types)
         _reject_rounded_recursion(rewriter.types)
         is_changed |= _cast_united_literals(rewriter.types)
+        is_changed |= type_range_frames(rewriter.types)
         draft.labels = [_label(one, rewriter.types) for one in draft.binding.queries[0].columns]
     if is_changed:
         copy_repeats(draft.tree)

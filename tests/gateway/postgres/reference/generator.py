@@ -20,8 +20,9 @@ LEAVES = {
     "bool": "ok; ok; true",
     "time": "_ts; _ts; _ts; timestamptz '2026-03-29 02:30'; '2026-10-25 02:30'::timestamptz",
     "local": "_ts::timestamp; timestamp '2026-01-31 10:00:00.5'",
-    "date": "_ts::date; date '2026-02-28'",
-    "interval": "interval '1 day'; interval '90 minutes'; interval '1 month'; interval '-36 hours'",
+    "date": "_ts::date; date '2026-02-28'; date '20260329'",
+    "interval": "interval '1 day'; interval '90 minutes'; interval '1 month'; interval '-36 hours'; "
+    "interval '1 month - 1 day'; interval '30 weeks'",
     "json": "doc::json; doc::jsonb",
     "array": "ARRAY[n, id]; ARRAY[1, 3, 7]::bigint[]",
     "order": "ASC; DESC; DESC; DESC NULLS LAST; NULLS FIRST",
@@ -33,7 +34,10 @@ LEAVES = {
     "like": r"'%l%'; 'a'; '_t_%'; '%\%%'; 'h%'; '%1_l%'",
     "pattern": r"'l+'; '^\w+'; '\d+'; '1.l'; '(\w+) (\w+)'; '[[:upper:]]'; '\s'; 'a|b'; '2$'",
     "format": "'YYYY-MM-DD'; 'HH24:MI:SS'; 'Mon DD, YYYY'; 'IYYY-IW'; 'FMDay HH12 AM'; 'YYYY\"Q\"Q'; 'Month'; 'SS.MS'",
+    "digits": "'FM$999,990.00'; '$9990'; '\"n = \"990.9\" units\"'",
     "key": "'a'; 'b'; 'l'",
+    "keys": "'{b,c}'; '{l,-1}'; '{}'; ARRAY['a']; ARRAY['l', '0']; ARRAY[tag]",
+    "document": """'{"a": 1.0}'; '{"b": {}}'; '{"l": [2]}'; '[null]'; '{}'; '1'""",
     "frame": "ORDER BY id; PARTITION BY tag ORDER BY id; ORDER BY n DESC, id ROWS 1 PRECEDING; ORDER BY x DESC, id",
 }
 GROUPS = {
@@ -46,10 +50,12 @@ GROUPS = {
         round(avg(<int>), 2); stddev(<number>); var_pop(<number>); corr(<float>, id); bool_and(<bool>)
         string_agg(<text>, ',' ORDER BY n <order>, id); array_agg(<int> ORDER BY x <order>, id); sum(<interval>)
         percentile_cont(0.25) WITHIN GROUP (ORDER BY <number>); percentile_disc(0.5) WITHIN GROUP (ORDER BY <int> DESC)
+        percentile_cont(0.25) WITHIN GROUP (ORDER BY <time> - <time>)
         json_agg(<int> ORDER BY id); max(<time>) - min(<time>); sum(CASE WHEN <bool> THEN 1 ELSE 0 END) / 2""",
     "window": """
         rank() OVER (ORDER BY <exact> <order>); row_number() OVER (<frame>) / 2; sum(<number>) OVER (<frame>)
         lag(<exact>) OVER (<frame>); avg(<int>) OVER (<frame>); ntile(3) OVER (<frame>); sum(<int>) OVER () / 4
+        count(<exact>) OVER (ORDER BY <time> <order> RANGE interval '1 day' PRECEDING)
         first_value(<int>) OVER (<frame>); percent_rank() OVER (ORDER BY <int> <order>)""",
     "query": """
         SELECT <aggregate> FROM t; SELECT <aggregate> FROM t WHERE <bool>; SELECT id, <window> FROM t ORDER BY t.id
@@ -88,6 +94,7 @@ BRANCHES = {
         substring(<text> FROM <pattern>); regexp_replace(<text>, <pattern>, '[\&]'); <text>::varchar(3)
         regexp_replace(<text>, <pattern>, '', 'gi'); <exact>::text; <float>::text; <interval>::text; <array>::text
         to_char(<time>, <format>); to_char(<date>, <format>); (doc::json ->> 'a'); (<json> -> 'b' ->> 'c')
+        to_char(<int>, <digits>); to_char(<time>, 'TMDay TMMon')
         convert_from(_key, 'UTF8'); encode(_key, 'hex'); array_to_string(<array>, ','); nullif(<text>, '')
         format('%s: %s', <exact>, <int>); (string_to_array(<text>, ' '))[<small>]; repeat(<text>, <small>)""",
     "bool": """
@@ -96,7 +103,10 @@ BRANCHES = {
         (<bool> AND <bool>); (<bool> OR <bool>); (NOT <bool>); (<bool> IS NOT TRUE); (<int> IN (3, 7, NULL))
         (<int> BETWEEN 0 AND <number>); (<text> LIKE <like>); (<text> ILIKE <like>); (<text> ~ <pattern>)
         (<text> !~* <pattern>); (<int> = ANY(<array>)); (<int> IS DISTINCT FROM <int>); ((<int>, <text>) IS NULL)
-        ((<int>, <text>) <compare> (3, 'b')); (<array> @> <array>); starts_with(<text>, <text>)""",
+        ((<int>, <text>) <compare> (3, 'b')); (<array> @> <array>); starts_with(<text>, <text>)
+        (<json>::jsonb @> <document>); (<json>::jsonb <@ <json>::jsonb); (<json>::jsonb ? <key>)
+        (<json>::jsonb ?| <keys>); (<json>::jsonb ?& <keys>); (<text> ILIKE ANY (ARRAY[<like>, <like>]))
+        (<text> NOT LIKE ALL (ARRAY[<like>, tag]))""",
     "time": """
         (<time> + <interval>); (<time> - <interval>); date_trunc('<unit>', <time>); date_trunc('day', <time>, <zone>)
         (<local> AT TIME ZONE <zone>); <date>::timestamptz; <local>::timestamptz; to_timestamp(<int>)
@@ -112,7 +122,7 @@ BRANCHES = {
         (<interval> + <interval>); age(<time>, <time>); (<small> || ' hours')::interval""",
     "json": """
         (<json> -> <key>); (<json> -> 'l' -> 0); json_build_object('v', <exact>); json_build_array(<float>, <text>)
-        to_json(<exact>)""",
+        to_json(<exact>); (<json> #> <keys>)""",
     "array": "ARRAY[<int>, id]; (<array> || <array>); array_append(<array>, n); (<array>)[<small>:2]",
 }
 

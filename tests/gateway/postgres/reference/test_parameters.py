@@ -48,6 +48,10 @@ IN_POSTGRESQL = (
     "SELECT (extract(epoch FROM _ts) * 1000)::text, extract(epoch FROM _ts) * 1000000 FROM t ORDER BY id",
     "SELECT '2026-01-05 10:00:00.1234567'::timestamp, _ts - '2026-01-01' FROM t ORDER BY id",
     "SELECT ('2026-01-01 00:00:00.123456' || id || '1')::timestamptz FROM t ORDER BY id",
+    "SELECT _ts + '1 month - 1 day', to_char(x, 'FM$990.00') FROM t WHERE _ts >= '20260105' ORDER BY id",
+    "SELECT percentile_cont(0.25) WITHIN GROUP (ORDER BY _ts - '20260105T0930') FROM t",
+    "SELECT (SELECT count(*) FROM generate_series(_ts::date, '20261101', '1 day')) FROM t ORDER BY id",
+    "SELECT count(*) OVER (ORDER BY _ts RANGE '1 day' PRECEDING) FROM t ORDER BY id",
     "SELECT cardinality((ARRAY[n, id])[1:1]) FROM t ORDER BY id",
     "SELECT sum(CASE WHEN ok THEN 1 ELSE 0 END) / 2, sum(3) / 5 FROM t",
 )

@@ -31,8 +31,7 @@ def read_example(function):
 def make_dialect(example):
     if "Session" not in example:
         return None
-    name, value = example["Session"].split(" = ")
-    return PostgresDialect("anonymous", {name: value})
+    return PostgresDialect("anonymous", dict(re.findall(r"(\S+) = (\S+)", example["Session"])))
 
 
 def normalize(draft, text):

@@ -53,7 +53,7 @@ SELECT * FROM (SELECT 1 a, 2 b) x NATURAL JOIN (SELECT 2 b) y -- rejected
 SELECT count(*) FROM generate_series(1, 200) WHERE floor(random() * 2) IN (0, 1)
 SELECT count(CASE floor(random() * 2) WHEN 0 THEN 1 WHEN 1 THEN 1 END) FROM generate_series(1, 200) -- rejected
 SELECT count(*) OVER (ORDER BY _ts RANGE BETWEEN '1 day' PRECEDING AND '2 hours' FOLLOWING) FROM t ORDER BY id
-SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY _ts - '2026-01-01') FROM t -- rejected
+SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY _ts - '2026-01-01') FROM t
 SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY extract(epoch FROM _ts - '2026-01-01')), to_char(min(_ts), 'OF') FROM t
 -- JSON in FROM and as text
 SELECT id, e FROM t, jsonb_array_elements_text(doc::jsonb->'l') e ORDER BY 1, 2

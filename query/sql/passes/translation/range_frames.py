@@ -1,0 +1,217 @@
+"""Gives a frame such as `RANGE interval '1 day' PRECEDING` PostgreSQL's rows around a change of clocks. Blocks.
+
+A day before 02:50 can be later than a day before 03:10, if that day skipped an hour. PostgreSQL never moves an end of a
+frame backward, so the end is the running maximum of these times. That is another window function, and DuckDB cannot
+nest two. The SELECT is therefore split: an inner one computes all operands, and an outer one the original windows.
+"""
+
+from copy import deepcopy
+from functools import partial
+from typing import Final, cast
+
+from ...syntax.constant_times import fold_days, fold_interval_us
+from ...syntax.expressions import (
+    NULL,
+    get_function,
+    is_constant,
+    iter_expressions,
+    make_cast,
+    make_reference,
+    wrap,
+)
+from ...syntax.syntax_tree import Json, get_bare_name, get_node, get_nodes, get_strings, get_text, walk
+from ..draft import Draft
+from ..modifier_nesting import make_subquery, select_all
+from .calendar_rules import has_clock_changes, spell_local_shift, spell_shift
+from .expression_types import ExpressionTypes
+from .rules import Call, Rewriter, copy_repeats
+
+_OFFSET_KINDS: Final = frozenset(("EXPR_PRECEDING_RANGE", "EXPR_FOLLOWING_RANGE"))
+_ZONED_MARK: Final = "has_zoned_key"
+_INNER_CLAUSES: Final = ("from_table", "where_clause", "group_expressions", "group_sets", "having", "sample")
+
+
+def type_range_frames(types: ExpressionTypes) -> bool:
+    """Make a parameter that is the offset from a time an interval, and mark the windows whose key has a zone."""
+    is_changed = False
+    for window, *_ in [*types.calls.values()]:
+        for end in _list_offset_ends(window):
+            key_type = types.find_name(_get_key(window))
+            if key_type == "TIMESTAMPTZ":
+                window[_ZONED_MARK] = True
+            offset = get_node(window, f"{end}_expr")
+            if offset["class"] == "PARAMETER" and key_type.startswith(("DATE", "TIME", "INTERVAL")):
+                wrap(offset, partial(make_cast, type_name="INTERVAL"))
+                is_changed = True
+    return is_changed
+
+
+def advance_range_frames(draft: Draft) -> bool:
+    """Replace an offset in days or months by the exact distance to the end of PostgreSQL's frame.
+
+    Session:
+        postgres_dialect = postgresql
+        TimeZone = Europe/Berlin
+    Before:
+        SELECT count(*) OVER (ORDER BY _ts RANGE INTERVAL '1 day' PRECEDING) AS c FROM events
+    After:
+        SELECT count(*) OVER (ORDER BY "~operand 2" RANGE "~operand 1" PRECEDING) AS c
+        FROM (
+            SELECT NULL AS "~item 0", to_microseconds(coalesce(
+                epoch_us(_ts) - max(epoch_us((_ts::TIMESTAMP - (INTERVAL '1 day')::INTERVAL)::TIMESTAMPTZ))
+                OVER (ORDER BY _ts ROWS UNBOUNDED PRECEDING), 0)) AS "~operand 1", _ts AS "~operand 2"
+            FROM events)
+    """
+    if not (draft.is_postgresql and has_clock_changes(draft.inputs.zone)):
+        return False
+    is_changed = False
+    for query in draft.binding.queries:
+        windows = [one for one in query.expressions if _ZONED_MARK in one and _list_calendar_ends(one, draft)]
+        if not windows or not _has_adjacent_stars(query.node):
+            continue
+        splitter = _SelectSplitter(query.node, draft)
+        for window in windows:
+            for end in _list_calendar_ends(window, draft):
+                window[f"{end}_expr"] = splitter.add_column(_make_distance(window, end, draft))
+        splitter.split()
+        is_changed = True
+    if is_changed:
+        copy_repeats(draft.tree)
+    return is_changed
+
+
+def _get_key(window: Json) -> Json:
+    return get_node(get_nodes(window, "orders")[0], "expression")
+
+
+def _list_offset_ends(window: Json) -> list[str]:
+    """Return the ends of a RANGE frame that have an offset."""
+    has_one_key = window["class"] == "WINDOW" and len(get_nodes(window, "orders")) == 1
+    return [end for end in ("start", "end") if has_one_key and get_text(window, end) in _OFFSET_KINDS]
+
+
+def _list_calendar_ends(window: Json, draft: Draft) -> list[str]:
+    """Return the ends of a frame whose offsets may have days or months."""
+    ends = list[str]()
+    for end in _list_offset_ends(window):
+        offset = get_node(window, f"{end}_expr")
+        is_exact = fold_interval_us(offset, draft.inputs) is not None and not fold_days(offset, draft.inputs)
+        if is_constant(offset) and not is_exact:
+            ends.append(end)
+    return ends
+
+
+def _has_adjacent_stars(select: Json) -> bool:
+    """Return whether one star of the outer SELECT can stand for all stars of the inner one."""
+    positions = [at for at, item in enumerate(get_nodes(select, "select_list")) if item["class"] == "STAR"]
+    return not positions or positions[-1] - positions[0] < len(positions)
+
+
+def _make_distance(window: Json, end: str, draft: Draft) -> Json:
+    """Return the interval between a row and an end of its frame, in microseconds."""
+    is_descending = get_nodes(window, "orders")[0].get("type") == "DESCENDING"
+    is_earlier = (window[end] == "EXPR_PRECEDING_RANGE") != is_descending
+    operator = "-" if is_earlier else "+"
+    offset = get_node(window, f"{end}_expr")
+    if fold_days(offset, draft.inputs):
+        bound = spell_local_shift("$1", operator, "$2::INTERVAL")
+    else:
+        bound = spell_shift("$1", operator, "$2", draft.inputs.zone)
+    reached = f"{'min' if is_descending else 'max'}(epoch_us({bound})) OVER (ROWS UNBOUNDED PRECEDING)"
+    distance_us = f"epoch_us($1) - {reached}" if is_earlier else f"{reached} - epoch_us($1)"
+    call = Call(window, "RANGE", [_get_key(window), offset], draft, Rewriter(draft, {}))
+    distance = deepcopy(call.fill(f"to_microseconds(coalesce({distance_us}, 0))"))
+    running = next(node for node in walk(distance) if node.get("class") == "WINDOW")
+    running.update({clause: deepcopy(window[clause]) for clause in ("partitions", "orders") if clause in window})
+    return distance
+
+
+class _SelectSplitter:
+    """Moves everything that a SELECT computes before its window functions into a subquery."""
+
+    def __init__(self, select: Json, draft: Draft) -> None:
+        self._select = select
+        self._binding = draft.binding
+        self._items = get_nodes(select, "select_list")
+        self._has_star = any(item["class"] == "STAR" for item in self._items)
+        self._added: list[Json] = []
+        self._references: set[int] = set()
+
+    def add_column(self, expression: Json) -> Json:
+        """Have the subquery compute an expression, and return a reference to it."""
+        name = f"~operand {len(self._added) + 1}"
+        self._added.append(expression | {"alias": name})
+        reference = make_reference(name)
+        self._references.add(id(reference))
+        return reference
+
+    def split(self) -> None:
+        select = self._select
+        # The items keep their positions and names in the subquery, because GROUP BY may refer to them.
+        inner_items = [self._copy_item(item, position) for position, item in enumerate(self._items)]
+        outer_items = [self._lift_item(item) for item in self._items]
+        for clause in ("qualify", "modifiers"):
+            if clause in select:
+                select[clause] = self._lift(select[clause], frozenset(), is_after_select=True)
+        inner = select_all(get_node(select, "from_table"))
+        inner.update({clause: select.pop(clause) for clause in _INNER_CLAUSES if clause in select})
+        inner["select_list"] = [*inner_items, *self._added]
+        stars = [item for item in outer_items if item["class"] == "STAR"]
+        for star in stars:
+            star["exclude_list"] = [item["alias"] for item in get_nodes(inner, "select_list") if "alias" in item]
+        select["select_list"] = [item for item in outer_items if item["class"] != "STAR" or item is stars[0]]
+        select["from_table"] = make_subquery(inner)
+
+    def _copy_item(self, item: Json, position: int) -> Json:
+        if item["class"] == "STAR":
+            return item
+        name = f"~item {position}"
+        if self._must_stay(item, frozenset()):
+            return NULL | {"alias": name}
+        return deepcopy(item) | {"alias": name} if self._has_star else deepcopy(item)
+
+    def _lift_item(self, item: Json) -> Json:
+        if item["class"] == "STAR":
+            return {"class": "STAR", "type": "STAR"}
+        lifted = cast("Json", self._lift(item, frozenset(), is_after_select=False))
+        if "alias" not in item and item["class"] == "COLUMN_REF":
+            return lifted | {"alias": get_strings(item, "column_names")[-1]}
+        return lifted
+
+    def _lift(self, value: object, parameters: frozenset[str], *, is_after_select: bool) -> object:
+        """Replace the outermost expressions that the subquery can compute. `parameters` are those of lambdas."""
+        if isinstance(value, list):
+            return [self._lift(one, parameters, is_after_select=is_after_select) for one in cast("list[object]", value)]
+        if not isinstance(value, dict):
+            return value
+        node = cast("Json", value)
+        if "class" in node:
+            is_result_name = is_after_select and self._find_item(node) is not None
+            if is_result_name or node["class"] == "POSITIONAL_REFERENCE" or is_constant(node):
+                return node
+            if not self._must_stay(node, parameters):
+                return self.add_column(node) | ({"alias": node["alias"]} if "alias" in node else {})
+            if node["class"] == "LAMBDA":
+                parameters |= {get_bare_name(one) for one in walk(get_node(node, "lhs"))} - {""}
+        return {
+            key: child if key == "subquery" else self._lift(child, parameters, is_after_select=is_after_select)
+            for key, child in node.items()
+        }
+
+    def _must_stay(self, expression: Json, parameters: frozenset[str]) -> bool:
+        """Return whether an expression depends on a window function, multiplies rows, or is a part of a lambda."""
+        if expression["class"] in {"LAMBDA", "STAR"}:
+            return True
+        for node in iter_expressions([expression, get_node(expression, "child")], lambda _: False):
+            is_late = node["class"] == "WINDOW" or get_function(node) in {"unnest", "unlist"}
+            if is_late or id(node) in self._references or get_bare_name(node) in parameters:
+                return True
+            item = self._find_item(node)
+            if item is not None and any(one.get("class") == "WINDOW" for one in walk(item)):
+                return True
+        return False
+
+    def _find_item(self, reference: Json) -> Json | None:
+        """Return the item of the select list whose alias an expression is."""
+        column = self._binding.resolve(reference) if get_bare_name(reference) else None
+        return next((item for item in self._items if column is not None and item is column.expression), None)

@@ -1,0 +1,42 @@
+"""Rules that convert text in one of PostgreSQL's own spellings (`time_spellings.py`) to a time or an interval."""
+
+from functools import partial
+
+from ...syntax.expressions import make_cast, wrap
+from ...syntax.time_spellings import SPELLINGS, respell_time
+from ..local_times import replace_text
+from .rules import Call
+
+
+def respell_constants(call: Call) -> None:
+    """Respell the literals and parameters that a call converts to a time or an interval."""
+    for position, operand in enumerate(call.operands):
+        text = call.read_text(operand)
+        if not text or all(respell_time(text, kind) == text for kind in ("TIMESTAMP", "TIME", "INTERVAL")):
+            continue
+        kind = _find_target_type(call, position)
+        respelled = text if kind is None else respell_time(text, kind)
+        if kind is None or respelled == text:
+            continue
+        replace_text(operand, respelled)
+        if operand["class"] != "CONSTANT":  # Unlike a literal, it is no longer converted implicitly.
+            wrap(operand, partial(make_cast, type_name=kind.replace("_NS", "TZ")))
+
+
+def convert_text(kind: str, template: str) -> str:
+    """Return a template that casts the text `$1` to a type, and leaves DuckDB's own spellings to `template`."""
+    spelling = SPELLINGS[kind]
+    respelled = "$1"
+    for pattern, replacement in spelling.repairs.items():
+        respelled = f"regexp_replace({respelled}, '{pattern}', '{replacement}', 'g')"
+    return f"CASE WHEN regexp_full_match($1, '{spelling.shape}') THEN {respelled}::{kind} ELSE {template} END"
+
+
+def _find_target_type(call: Call, position: int) -> str | None:
+    if call.name.startswith("::"):
+        return call.name.removeprefix("::")
+    kind = next((name for name in SPELLINGS if name in call.types), None)
+    is_step = (call.name, position) in {("time_bucket", 0), ("generate_series", 2)}
+    if kind is not None and (is_step or call.name == "+"):
+        return "INTERVAL"
+    return kind

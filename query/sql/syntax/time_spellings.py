@@ -1,0 +1,53 @@
+"""PostgreSQL's spellings of times and intervals that DuckDB rejects, such as '20260105' and '1 month - 1 day'. Pure."""
+
+import re
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+
+class Spelling(NamedTuple):
+    """`shape` matches the whole texts to which the `repairs` apply. Python and RE2 read all patterns alike."""
+
+    shape: str
+    repairs: Mapping[str, str]
+
+
+_FRACTION: Final = r"(\.[0-9]{1,6})?"
+_CLOCK: Final = f"[0-9][0-9]?:[0-9][0-9](:[0-9][0-9]{_FRACTION})?"
+_COMPACT_CLOCK: Final = f"[0-9]{{4}}([0-9][0-9]{_FRACTION})?"
+_OFFSET: Final = "(Z| ?[-+][0-9][0-9](:?[0-9][0-9])?)?"
+_DATE: Final = "([0-9]{8}|[0-9]{4}-[0-9][0-9]-[0-9][0-9])"
+_TIMESTAMP: Final = Spelling(
+    f" *([0-9]{{8}}([ T]{_CLOCK}{_OFFSET})?|{_DATE}[ T]{_COMPACT_CLOCK}{_OFFSET}) *",
+    {
+        "^ *([0-9]{4})-?([0-9][0-9])-?([0-9][0-9])": r"\1-\2-\3",
+        "^(.{11}[0-9][0-9])([0-9][0-9])([0-9][0-9])": r"\1:\2:\3",
+        "^(.{11}[0-9][0-9])([0-9][0-9])": r"\1:\2:00",
+    },
+)
+_TIME: Final = Spelling(
+    f" *T?{_COMPACT_CLOCK} *",
+    {"^ *T?([0-9][0-9])([0-9][0-9])([0-9][0-9])": r"\1:\2:\3", "^ *T?([0-9][0-9])([0-9][0-9])": r"\1:\2"},
+)
+_SIGN: Final = "([-+] *)?"
+_QUANTITY: Final = rf"{_SIGN}[0-9]+(\.[0-9]+)? *[a-zA-Z]+"
+_DURATION: Final = f"{_SIGN}[0-9]+:[0-9][0-9](:[0-9][0-9]{_FRACTION})?"
+_INTERVAL: Final = Spelling(
+    f" *({_QUANTITY} +)*({_QUANTITY}( +ago)?|{_DURATION}) *",
+    {r"\+ *": "", "- +": "-"},
+)
+SPELLINGS: Final = {
+    **dict.fromkeys(("TIMESTAMPTZ", "TIMESTAMP_NS", "TIMESTAMP", "DATE"), _TIMESTAMP),
+    "TIME": _TIME,
+    "INTERVAL": _INTERVAL,
+}
+"""The spelling of each type. Text beside operands of several types gets the first of these."""
+
+
+def respell_time(text: str, kind: str) -> str:
+    """Return a text as DuckDB accepts it for one of the types in `SPELLINGS`. Any other text stays as it is."""
+    spelling = SPELLINGS[kind]
+    if re.fullmatch(spelling.shape, text):
+        for pattern, replacement in spelling.repairs.items():
+            text = re.sub(pattern, replacement, text)
+    return text

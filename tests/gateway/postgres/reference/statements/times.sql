@@ -1,0 +1,49 @@
+-- Spellings of times and intervals
+SELECT (date_trunc('month', _ts) + interval '1 month - 1 day')::date, _ts + '+1 day', _ts - '- 2 hours'::interval FROM t ORDER BY id
+SELECT interval '+ 1 year -  2 mons + 3 days - 04:05:06.5', interval '- 1 day +02:00', interval '1.5 days - 1 hour ago', interval '-1 mons +1 day'
+SELECT id, (id || ' months - ' || id || ' days')::interval, ('+' || id || ':30')::interval FROM t WHERE _ts - '20260101' < '3 months - 2 days' ORDER BY id
+SELECT date '20260105', timestamp '20260105 093000', timestamp '20260105T0930', timestamp '2026-01-05 093000.25', time '093015', time '0930'
+SELECT timestamptz '20260105T093000Z', timestamptz '20260105 09:30+0100', timestamptz '20260105T093000 -08:00', timestamptz '20260105T0930+01'
+SELECT id FROM t WHERE _ts >= '20260105' AND _ts::date NOT IN ('20260308', '20260328') AND _ts::time < '120000' ORDER BY id
+SELECT count(*), sum(n) FROM t WHERE _ts BETWEEN '20260101' AND '20260329T010000'
+SELECT (20260100 + id)::text::date, ('2026010' || id || 'T1015')::timestamptz, ('10150' || id)::time, coalesce(s, '20260105') FROM t ORDER BY id
+SELECT date '20260230'
+SELECT timestamp '20260105 25:61'
+SELECT timestamp '20260105 10:00:00 PM' -- rejected
+-- Percentiles of intervals
+SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY _ts - '2026-01-05 09:30+00'), percentile_cont(0.3) WITHIN GROUP (ORDER BY n * interval '1 month 1 hour' DESC) FROM t
+SELECT tag, percentile_cont(0.9) WITHIN GROUP (ORDER BY n * interval '1 day') FILTER (WHERE id > 2)::text FROM t GROUP BY tag ORDER BY tag
+SELECT percentile_cont(ARRAY[0, 0.25, NULL, 1]) WITHIN GROUP (ORDER BY id * interval '7 minutes') FROM t
+SELECT percentile_cont(ARRAY[0.5]) WITHIN GROUP (ORDER BY _ts - _ts), percentile_cont(0.5) WITHIN GROUP (ORDER BY _ts - _ts) FROM t WHERE id > 8
+SELECT extract(epoch FROM percentile_cont(0.5) WITHIN GROUP (ORDER BY id * interval '1 second')) / 2 FROM t
+SELECT percentile_cont(1.5) WITHIN GROUP (ORDER BY _ts - _ts) FROM t
+-- Series over the times of a row
+SELECT id, (SELECT count(*) FROM generate_series(_ts::date, _ts::date + 2, '1 day') d) FROM t ORDER BY id
+SELECT id, (SELECT max(d) FROM generate_series(_ts::timestamp, '20260401', '+ 3 days') d WHERE extract(isodow FROM d) < 6) FROM t ORDER BY id
+SELECT id, d FROM t, generate_series(_ts, _ts + interval '1 hour', '45 minutes') d WHERE id < 3 ORDER BY id, d
+-- Formats
+SELECT to_char(x, 'FM$999,990.00'), to_char(x, '$9,999.99'), to_char(n, '"Total: "990" units"'), to_char(n, '$FM999'), to_char(x, '990D0 €') FROM t ORDER BY id
+SELECT to_char(n, 'FM"$1 it''s \"9\" "000"G"'), to_char(x, '(90.9%)'), to_char(n, '999FM'), to_char(n, '\"9G999\"'), to_char(x, 'fm"#"9.99" fm"') FROM t ORDER BY id
+SELECT to_char(n, '99"-"99') FROM t -- rejected
+SELECT to_char(_ts, 'TMDy TMMon TMDay TMMonth|TMMONTH tmday|TMDD TMHH24 TMYYYY'), to_date('5 March 2026', 'DD TMMonth YYYY') FROM t ORDER BY id
+-- Days across a change of clocks
+SET TIME ZONE 'America/New_York'
+SELECT g, g + interval '1 day', g + '2 days', interval '1 week' + g, g - interval '-1 day', g + interval '24 hours' FROM generate_series(timestamptz '2026-10-31 00:30', '2026-10-31 02:30', '1 hour') g ORDER BY g
+SELECT g, g + interval '1 day', g - interval '1 day' FROM unnest(ARRAY['2026-03-07 02:30', '2026-03-09 02:30', '2026-11-02 01:30', 'infinity', NULL]::timestamptz[]) g ORDER BY g
+SELECT timestamptz '2026-10-31 01:30' + interval '1 day', timestamptz '2026-09-30 01:30' + interval '1 month 2 days 10 minutes', timestamptz '2026-11-01 01:30-04' + interval '0 days'
+SELECT id, timestamptz '2026-10-29 01:30' + id * interval '1 day', timestamptz '2026-11-01 01:30-04' + (id - 1) * interval '1 day 1 minute' FROM t ORDER BY id
+SELECT count(*) FROM t WHERE _ts + interval '7 days 4 hours' > '2026-11-01 01:15-04' AND _ts > timestamptz '2026-01-02' - interval '1 day'
+SELECT * FROM generate_series(timestamptz '2026-10-31 01:30', '2026-11-02 01:30', '1 day')
+SELECT generate_series(timestamptz '2026-10-31 01:30', '2026-11-01 01:45-04', interval '1 day')
+SELECT * FROM generate_series(timestamptz '2026-11-01 01:30-04', '2026-11-03', '1 day') WITH ORDINALITY g(d, i)
+SELECT id, (SELECT max(d) FROM generate_series(_ts::date, _ts::date + 2, '1 day') d) FROM t ORDER BY id
+SELECT string_agg(c::text, ' ' ORDER BY g) FROM (SELECT g, count(*) OVER (ORDER BY g RANGE interval '1 day' PRECEDING) c FROM generate_series(timestamptz '2026-03-07', '2026-03-10', '23 minutes') g) w
+SELECT string_agg(c::text, ' ' ORDER BY g) FROM (SELECT *, count(*) OVER (ORDER BY g RANGE BETWEEN '1 day' PRECEDING AND '1 day 1 hour' FOLLOWING) c FROM generate_series(timestamptz '2026-10-30 23:00', '2026-11-02 04:00', '23 minutes') g) w
+SELECT string_agg(c::text, ' ' ORDER BY g) FROM (SELECT g, count(*) OVER (PARTITION BY extract(minute FROM g) < 5 ORDER BY g DESC RANGE BETWEEN '1 day' PRECEDING AND '1 day' FOLLOWING) c FROM generate_series(timestamptz '2026-03-07', '2026-03-10', '23 minutes') g) w
+SET TIME ZONE 'Europe/Berlin'
+SELECT id, _ts + interval '211 days', _ts - interval '210 days' FROM t ORDER BY id
+SELECT t.id, tag, sum(n) OVER w / 2 AS half, to_char(avg(x) OVER w, '990.0'), lag(s) OVER w FROM t WHERE id > 1 WINDOW w AS (ORDER BY _ts RANGE '1 day' PRECEDING) ORDER BY half, -id LIMIT 6
+SELECT date_trunc('day', _ts) AS day, count(*), sum(count(*)) OVER (ORDER BY date_trunc('day', _ts) RANGE '1 month' PRECEDING) FROM t GROUP BY 1 HAVING count(*) > 0 ORDER BY day DESC
+SELECT DISTINCT a.tag, count(*) OVER (PARTITION BY a.tag ORDER BY b._ts RANGE '90 days' PRECEDING) FROM t a LEFT JOIN t b ON a.n = b.id ORDER BY 1, 2
+WITH c AS (SELECT id, _ts FROM t) SELECT count(*) OVER (ORDER BY _ts RANGE '1 day' PRECEDING), c.*, id + 1 AS next FROM c ORDER BY c.id
+SELECT id, count(*) OVER (ORDER BY _ts::date RANGE '1 day' PRECEDING), count(*) OVER (ORDER BY _ts RANGE '23 hours' PRECEDING) FROM t ORDER BY id
