@@ -75,9 +75,15 @@ class AvroOutline:
                 cache(partial(self._list_types, one["type"])),
                 partial(self._read_default, one),
                 aliases=_list_aliases(one),
+                encoding=self._name_type(one["type"]),
             )
             for one in record["fields"]
         }
+
+    def _name_type(self, kind: object) -> str:
+        branches = [self._define(branch) for branch in list_branches(kind)]
+        names = [f"{one['type']} {one.get('logicalType')} {one.get('connect.name')}" for one in branches]
+        return ", ".join(name for name in names if not name.startswith("null "))
 
     def _read_default(self, field: _Definition) -> object:
         try:

@@ -26,6 +26,7 @@ PLACEHOLDER: Final = "__debezium_unavailable_value"
 PLACEHOLDER_HINT: Final = 1
 DELETION_EVENT_HINT: Final = 2
 NO_VERSION: Final = 0
+CONNECTOR_HEADER: Final = "__debezium.context.connectorName"
 
 _PLACEHOLDER_BYTES: Final = PLACEHOLDER.encode()
 JSON_PLACEHOLDERS: Final = (
@@ -49,7 +50,7 @@ class ChangeMarks(NamedTuple):
     """The marks of some values. A version is a hash of the schema that a value contains or names."""
 
     is_deleted: BoolArray
-    """Whether the value is null, or Connect's envelope with a null payload."""
+    """Whether the value is null, Connect's envelope with a null payload, or Debezium's `null` without an envelope."""
     versions: NDArray[np.uint32]
     hints: NDArray[np.uint8]
 
@@ -64,9 +65,14 @@ _NULL: Final = msgspec.Raw(b"null")
 _NULL_PAYLOAD: Final = re.compile(rb"[ \t\r\n]*null[ \t\r\n]*\}[ \t\r\n]*")
 
 
-def mark_changes(values: Spans, schema_id_headers: Spans | None) -> ChangeMarks:
+def mark_changes(
+    values: Spans, schema_id_headers: Spans | None = None, connector_headers: Spans | None = None
+) -> ChangeMarks:
     count = len(values.starts)
     marks = ChangeMarks(values.starts < 0, np.zeros(count, np.uint32), np.zeros(count, np.uint8))
+    if connector_headers is not None:  # In other topics, JSON's null is a value like any other.
+        is_json_null = (values.ends - values.starts == len(_NULL)) & values.find_text(bytes(_NULL))
+        marks.is_deleted[is_json_null & (connector_headers.starts >= 0)] = True
     payloads = _mark_envelopes(values, marks)
     for text in JSON_PLACEHOLDERS:
         marks.hints[payloads.find_text(text.encode())] |= PLACEHOLDER_HINT

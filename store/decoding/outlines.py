@@ -33,7 +33,7 @@ class Member(NamedTuple):
     """A field of a record or message. `list_types` returns its type, or the branches of its union.
 
     `read_default` returns the content (`store.decoding.selection`) that a reader uses for data without the field, or
-    None. `may_be_unset` means that a message can lack the field although its schema has it. Protobuf fields with the
+    None. `may_be_unset` means that a message can lack the field although its schema has it. Fields with the
     same `encoding` can read each other's values.
     """
 

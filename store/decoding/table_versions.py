@@ -100,6 +100,4 @@ def _list_avro_columns(row: Outline) -> dict[str, SourceColumn]:
 
 
 def _describe_avro_column(member: Member) -> SourceColumn:
-    branches = member.list_types()
-    type_name = " ".join(branch.kind.name for branch in branches if branch is not NULL_TYPE)
-    return SourceColumn(type_name, NULL_TYPE in branches, member.read_default() is not None)
+    return SourceColumn(member.encoding, NULL_TYPE in member.list_types(), member.read_default() is not None)

@@ -17,7 +17,7 @@ from typing import Any, Final, cast
 import numpy as np
 from numpy.typing import NDArray
 
-from ..decoding.change_marks import ChangeMarks, mark_changes
+from ..decoding.change_marks import CONNECTOR_HEADER, ChangeMarks, mark_changes
 from ..decoding.key_spellings import KEY_HEADER, compile_form, list_key_texts, read_key
 from ..decoding.lenient_json import REGISTRY_PREFIX_BYTES
 from ..decoding.registry_framing import SCHEMA_ID_HEADERS
@@ -249,11 +249,11 @@ class _HighestOffsets:
 def mark_values(values: Any, headers: Any) -> ChangeMarks:  # noqa: ANN401 - Arrow arrays
     import pyarrow as pa
 
-    schema_ids = None
-    if len(headers.values):
-        records = RunRecords(len(headers), lambda _: pa.chunked_array([headers]))
-        schema_ids = records.find_header(SCHEMA_ID_HEADERS[RecordPart.VALUE])
-    return mark_changes(column_to_spans(values), schema_ids)
+    if not len(headers.values):
+        return mark_changes(column_to_spans(values))
+    records = RunRecords(len(headers), lambda _: pa.chunked_array([headers]))
+    schema_ids = records.find_header(SCHEMA_ID_HEADERS[RecordPart.VALUE])
+    return mark_changes(column_to_spans(values), schema_ids, records.find_header(CONNECTOR_HEADER))
 
 
 def digest_keys(keys: Sequence[bytes]) -> NDArray[np.uint64]:

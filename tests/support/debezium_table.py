@@ -11,7 +11,7 @@ from tests.support.registry_fixtures import avro
 
 PLACEHOLDER = "__debezium_unavailable_value"
 FORMS = ("json", "flat json", "avro", "flat avro")
-_AVRO_TYPES = {"int32": "int", "string": "string"}
+_AVRO_TYPES = {"int32": "int", "boolean": "boolean", "string": "string"}
 _SCHEMA_IDS = count(100)
 
 
