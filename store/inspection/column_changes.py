@@ -19,6 +19,8 @@ class ChangeKind(Enum):
     ADDED = auto()
     """It was added with values for the existing rows."""
     DROPPED = auto()
+    REUSED = auto()
+    """It is part of a renaming after which another column has taken a former name."""
     UNKNOWN = auto()
     """No version has it."""
 
@@ -33,16 +35,19 @@ class ColumnChange(NamedTuple):
     name: str
     renaming: tuple[str, str] | None = None
     is_filled: bool = False
-    """Whether the field's binding gives these rows an Avro default instead of null."""
+    """Whether these rows may read another value instead of null: an Avro default, or that of another column."""
 
 
 def find_change(versions: Sequence[TableVersion], position: int, field: Field) -> ColumnChange | None:
     """Explain why one of the `versions`, which are oldest first, lacks a field. Return None if its value is right."""
     version = versions[position]
+    name = version.name_column(field)
+    next_and_newest = (*versions[position + 1 : position + 2], versions[-1])
+    if name is not None and any(name in _find_reused_names(version, later) for later in next_and_newest):
+        return ColumnChange(ChangeKind.REUSED, name, is_filled=True)
     if version.has_field(field):
         return None
     change = _explain_absence(versions, position, field)
-    name = version.name_column(field)
     if name is None or version.outline is None or not resolve(field, version.outline).has_default:
         return change
     return (change or ColumnChange(ChangeKind.ADDED, name))._replace(is_filled=True)
@@ -82,11 +87,36 @@ def _explain_later_column(version: TableVersion, later: TableVersion, name: str)
 
 
 def _explain_earlier_column(version: TableVersion, earlier: TableVersion, name: str) -> ColumnChange:
+    if name in _find_reused_names(earlier, version):
+        return ColumnChange(ChangeKind.REUSED, name, is_filled=True)
     if earlier.root == version.root:
         for new_name, former_names in _match_names(earlier, version).items():
             if former_names == [name]:
                 return ColumnChange(ChangeKind.RENAMED, name, (new_name, name))
     return ColumnChange(ChangeKind.DROPPED, name)
+
+
+def _find_reused_names(old: TableVersion, new: TableVersion) -> set[str]:
+    """Return both names of each renamed column, if a former name seems to belong to another column now.
+
+    That name has then moved to an appended column, to one whose own name has vanished, or to its partner in a swap.
+    A column that is inserted, moved or dropped shifts its neighbours' names onto each other instead.
+    """
+    old_names, new_names = [*old.columns], [*new.columns]
+    renamed = {former: name for former, name in zip(old_names, new_names, strict=False) if former != name}
+    reused = [former for former in renamed if former in new.columns]
+    keeps_types = all(old.columns[former].type_name == new.columns[name].type_name for former, name in renamed.items())
+    if old.root != new.root or not reused or not keeps_types:
+        return set()
+    for name in reused:
+        position = new_names.index(name)
+        if position >= len(old_names):
+            continue
+        displaced = old_names[position]
+        takes_later_column = displaced not in new.columns and position > old_names.index(name)
+        if not takes_later_column and renamed[name] != displaced:
+            return set()
+    return {*renamed, *renamed.values()}
 
 
 def _match_names(old: TableVersion, new: TableVersion) -> dict[str, list[str]]:

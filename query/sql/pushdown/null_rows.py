@@ -64,6 +64,23 @@ def may_change_result(binding: Binding, source: Source, null_columns: Collection
     return True
 
 
+def list_strict_operands(expression: Json) -> list[Json]:
+    """Return the operands of which a single null makes an expression null."""
+    kind = expression.get("class")
+    if kind in {"CAST", "COLLATE"}:
+        return [get_node(expression, "child")]
+    if kind == "BETWEEN":
+        return [get_node(expression, "input")]
+    if kind == "COMPARISON" and expression["type"] not in _NULL_SAFE_COMPARISONS:
+        return [get_node(expression, "left"), get_node(expression, "right")]
+    if expression.get("type") in _STRICT_IN_FIRST_CHILD:
+        return get_nodes(expression, "children")[:1]
+    function, arguments = get_function(expression), [*get_arguments(expression)]
+    if function == "nullif":
+        return arguments[:1]
+    return arguments if function in _STRICT_FUNCTIONS else []
+
+
 def _find_readers(
     binding: Binding, query: Relation, nulls: frozenset[Column]
 ) -> list[tuple[Source, frozenset[Column]]] | None:
@@ -232,21 +249,9 @@ class _NullRow:
             # A scalar subquery may give another row's value.
             return expression["class"] != "SUBQUERY" and self._is_null_column(column)
         expression = self._choose_branch(expression)
-        kind = expression.get("class")
-        if kind == "CONSTANT":
+        if expression.get("class") == "CONSTANT":
             return get_node(expression, "literal").get("kind") == "NULL_LITERAL"
-        if kind in {"CAST", "COLLATE"}:
-            return self._is_null(get_node(expression, "child"))
-        if kind == "BETWEEN":
-            return self._is_null(get_node(expression, "input"))
-        if kind == "COMPARISON" and expression["type"] not in _NULL_SAFE_COMPARISONS:
-            return self._is_null(get_node(expression, "left")) or self._is_null(get_node(expression, "right"))
-        if expression.get("type") in _STRICT_IN_FIRST_CHILD:
-            return self._is_null(get_nodes(expression, "children")[0])
-        function, arguments = get_function(expression), get_arguments(expression)
-        if function == "nullif":
-            return self._is_null(arguments[0])
-        return function in _STRICT_FUNCTIONS and any(map(self._is_null, arguments))
+        return any(map(self._is_null, list_strict_operands(expression)))
 
     def _is_null_column(self, column: Column) -> bool:
         if column in self._nulls:

@@ -76,11 +76,15 @@ class AffectedRows(NamedTuple):
 
 
 class MissingColumn(NamedTuple):
-    """The `versions` that lack a column, and the `rows` of those in the time range, if it has any."""
+    """The `versions` that lack a column's values, and the `rows` of those in the time range, if it has any.
+
+    `absent_versions` also has those in which null seems to be the right value.
+    """
 
     change: ColumnChange
     root: tuple[Step, ...]
     versions: frozenset[int]
+    absent_versions: frozenset[int]
     rows: AffectedRows | None
 
 
@@ -140,7 +144,14 @@ class ChangeInspector:
         rows = None
         if affected:
             rows = AffectedRows(sum(chosen[key].row_count for key in affected), chosen[explained].newest)
-        return MissingColumn(changes[explained], by_hash[explained].root, frozenset(changes), rows)
+        absent = frozenset(key for key, version in by_hash.items() if not version.has_field(field))
+        return MissingColumn(changes[explained], by_hash[explained].root, frozenset(changes), absent, rows)
+
+    def is_obsolete(self, field: Field) -> bool:
+        """Return whether neither the newest known version nor any chosen record has a field."""
+        by_hash = self.list_versions()
+        keys = {*self._summary.versions, *[*by_hash][-1:]}
+        return not any(version.has_field(field) for key, version in by_hash.items() if key in keys)
 
     def list_versions(self) -> dict[int, TableVersion]:
         """Return the known versions of the source table by their hashes, oldest first."""
@@ -238,7 +249,7 @@ class ChangeInspector:
         for partition, appended_ms in enumerate(self._append_times):
             is_own = places["partition"] == partition
             arrivals[is_own] = np.minimum(arrivals[is_own], appended_ms)
-            if prefix is not None:
+            if prefix is not None and partition < len(prefix.end_offsets):
                 arrivals[is_own & (places["offset"] == prefix.end_offsets[partition] - 1)] = appended_ms
         return arrivals
 

@@ -14,10 +14,11 @@ from store.model.schema import Schema
 
 from ..binding.bindings import Binding, Column, Source
 from ..pushdown.column_tracer import ColumnTracer
+from ..pushdown.null_routes import Route, find_null_routes
 from ..pushdown.null_rows import may_change_result
 from ..pushdown.table_filters import TableFilters
 from ..syntax.expressions import get_string
-from ..syntax.syntax_tree import Json
+from ..syntax.syntax_tree import Json, get_nodes
 from .change_inspector import EVENT_ROOTS, ChangeInspector, MissingColumn
 from .change_warnings import describe_deletion_events, describe_missing, describe_placeholders
 
@@ -94,6 +95,35 @@ def _starts_with_member(field: Field, member: str) -> bool:
     return any(steps[: len(root) + 1] == (*root, member) for root in EVENT_ROOTS)
 
 
+def _flatten_coalesce(operands: Sequence[Json]) -> list[Json]:
+    flat: list[Json] = []
+    for operand in operands:
+        is_nested = operand.get("type") == "OPERATOR_COALESCE"
+        flat += _flatten_coalesce(get_nodes(operand, "children")) if is_nested else [operand]
+    return flat
+
+
+def _find_complete_operands(operands: Sequence[Sequence[MissingColumn]]) -> set[int]:
+    """Return the positions in each run of operands that lack their columns, if no version lacks them all."""
+    complete: set[int] = set()
+    run: list[int] = []
+    for position, missing in enumerate(operands):
+        # Another value in the place of an absent column would hide the other operands, or their real nulls.
+        if not missing or any(column.change.is_filled for column in missing):
+            run = []
+            continue
+        # Once every row has been sent again, no version has the former name.
+        is_former_name = position > 0 and not run and all(one.change.kind is ChangeKind.UNKNOWN for one in missing)
+        run.append(position)
+        lacking_versions = {version for at in run for column in operands[at] for version in column.versions}
+        for at in run:
+            lacking_versions &= {version for column in operands[at] for version in column.absent_versions}
+        if is_former_name or not lacking_versions:
+            complete.update(run)
+            run = []
+    return complete
+
+
 class _ChangeTracer(ColumnTracer[_Read]):
     def __init__(self, binding: Binding, filters: TableFilters, tables: Mapping[str, ChangedTable]) -> None:
         super().__init__(binding)
@@ -105,8 +135,12 @@ class _ChangeTracer(ColumnTracer[_Read]):
         texts = filter(None, map(get_string, binding.expressions))
         self._words = {word for text in texts for word in (text, *re.findall(r"\w+", text))}
         """The members that the statement may extract from JSON."""
-        for origin in self._named:
-            if origin.table in tables:
+        # A filter on the key may leave only records that lack a column, whether it is named or a star selects it.
+        selected = [column for query in binding.queries for column in query.columns]
+        selected += [column for star in binding.stars for source in star.items for column in source.columns.values()]
+        selected += [column for _, source in binding.whole_rows for column in source.columns.values()]
+        for origin in self._named.union(*(column.list_origins() for column in selected)):
+            if origin.table in tables and origin.stored is not None:
                 tables[origin.table].inspector.find_columns(self._list_read_fields(origin))
 
     def inspect(self, origin: Column) -> list[_Read]:
@@ -117,33 +151,35 @@ class _ChangeTracer(ColumnTracer[_Read]):
         for field in self._list_read_fields(origin):
             missing = inspector.find_missing(field, span)
             # An attribute outlasts its column, and a star then shows nulls where the source table has nothing.
-            if missing is not None and missing.change.kind is ChangeKind.UNKNOWN and origin not in self._named:
+            if missing is not None and origin not in self._named and inspector.is_obsolete(field):
                 missing = None
             reads.append(_Read(origin, field, missing))
         return reads
 
     def coalesce(self, operands: Sequence[Json]) -> list[_Read]:
-        """Forgive a run of operands that lack their columns, if each version has one of them."""
+        """Forgive the columns that other operands fill in, in each row from which they are read."""
+        operands = _flatten_coalesce(operands)
+        traced = [self.trace_expressions(operand) for operand in operands]
+        if all(read.missing is None for own in traced for read in own):
+            return [read for own in traced for read in own]
+
+        routes = [find_null_routes(self._binding, operand) for operand in operands]
+        gaps: dict[Route, list[list[MissingColumn]]] = {}
+        for position, own in enumerate(traced):
+            for read in own:
+                for route in routes[position].get(read.origin, ()):
+                    by_operand = gaps.setdefault(route, [[] for _ in operands])
+                    if read.missing is not None:
+                        by_operand[position].append(read.missing)
+        complete = {route: _find_complete_operands(by_operand) for route, by_operand in gaps.items()}
+
         reads: list[_Read] = []
-        run: list[_Read] = []
-        lacking_versions: frozenset[int] = frozenset()
-        for position, operand in enumerate(operands):
-            own = self.trace_expressions(operand)
-            missing = [read.missing for read in own if read.missing is not None]
-            versions = frozenset[int]().union(*(column.versions for column in missing))
-            lacking_versions = lacking_versions & versions if run else versions
-            # Once every row has been sent again, no version has the former name.
-            is_former_name = position > 0 and not run and all(one.change.kind is ChangeKind.UNKNOWN for one in missing)
-            # A default in the place of an absent column would hide the other operands, or their real nulls.
-            if not missing or any(one.change.is_filled for one in missing):
-                reads += run + own
-                run = []
-            elif is_former_name or not lacking_versions:
-                reads += [read._replace(missing=None) for read in run + own]
-                run = []
-            else:
-                run += own
-        return reads + run
+        for position, own in enumerate(traced):
+            for read in own:
+                own_routes = routes[position].get(read.origin, ())
+                is_forgiven = bool(own_routes) and all(position in complete[route] for route in own_routes)
+                reads.append(read._replace(missing=None) if is_forgiven else read)
+        return reads
 
     def identify(self, finding: _Read) -> Hashable:
         return finding.origin, finding.field, finding.missing is None

@@ -21,7 +21,10 @@ def describe_missing(
     def name_field(name: str) -> str:
         return FieldPath((*root, name)).text
 
-    if change.is_filled:
+    if change.kind is ChangeKind.REUSED:
+        reason = "A column seems to have been renamed, and its former name now belongs to another column."
+        remedy = f"If the source table no longer has this name, omit it from the statement. Otherwise {_RESEND}."
+    elif change.is_filled:
         reason = "These rows read the default in another version's schema instead, also inside coalesce."
         remedy = f"If the source table no longer has that column, omit it from the statement. Otherwise {_RESEND}."
     elif change.renaming is not None:

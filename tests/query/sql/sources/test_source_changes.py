@@ -204,6 +204,68 @@ async def test_a_renamed_column_affects_the_results_that_read_one_of_its_names(t
             await capture.fail("SELECT sum(@amount) FROM LATEST")
 
 
+async def test_coalesce_is_complete_only_if_it_gets_the_nulls_of_one_row(tmp_path):
+    both = "WITH o AS (SELECT @id AS id, @total AS t, @amount AS a, coalesce(@total, 0) AS z FROM LATEST) "
+    async with capture_tables(tmp_path, [("json", "stream"), ("avro", "plain")]) as captures:
+        for capture in captures:
+            capture.table.columns[1] = TOTAL
+            await capture.table.send("u", [{"id": 1, "total": 10}])
+            for text in (
+                "SELECT sum(coalesce(t, a)) FROM o",
+                "SELECT sum(coalesce(abs(t)::INT * 1, coalesce(a, 0))) FROM o",
+                "SELECT sum(coalesce(y.t, y.a)) FROM o x JOIN o y USING (id)",
+                "SELECT sum(coalesce(t, a)) // 2 FROM (FROM o UNION ALL FROM o)",
+            ):
+                assert await capture.read(both + text) == [(100,)], text
+            for text in (
+                "SELECT coalesce(sum(t), sum(a)) FROM o",
+                "SELECT coalesce((SELECT sum(t) FROM o), (SELECT sum(a) FROM o))",
+                "SELECT sum(coalesce(z, a)) FROM o",
+                "SELECT sum(coalesce(greatest(t, 0), a)) FROM o",
+                "SELECT sum(coalesce(x.t, y.a)) FROM o x JOIN o y ON y.id = (x.id + 1) % 10",
+                "SELECT sum(coalesce(t, a)) FROM (SELECT t, a FROM o UNION ALL SELECT t, NULL FROM o)",
+            ):
+                await capture.fail(both + text)
+
+
+async def test_coalesce_does_not_complete_rows_that_have_none_of_its_columns(tmp_path):
+    async with capture_tables(tmp_path, [("json", "plain")] * 2) as (first, second):
+        for capture in (first, second):
+            capture.table.columns.append(SourceColumn("weight", default=2))
+            await capture.table.send("u", [{"id": 1, "amount": 10, "weight": 2}])
+        other = second.table.format("LATEST")
+        await first.fail(f"SELECT sum(coalesce(a.@weight, b.@weight)) FROM LATEST a JOIN {other} b USING (_key)")
+        first.table.columns[-1] = SourceColumn("mass")
+        await first.table.send("u", [{"id": 2, "amount": 10, "mass": 2}])
+        await first.fail("SELECT sum(coalesce(@mass, @weight)) FROM LATEST")
+
+
+async def test_a_star_reports_an_added_column_that_none_of_the_selected_keys_has(tmp_path):
+    async with view_node(tmp_path) as one:
+        capture = await create_table(one, "json", "stream", columns=[AMOUNT, SourceColumn("weight", default=2)])
+        table = capture.table
+        weight = table.columns.pop()
+        await table.send("r", [{"id": n, "amount": 10} for n in range(3)])
+        table.columns.append(weight)
+        await table.send("u", [{"id": 1, "amount": 10, "weight": 2}])
+        for selected in ("*", "COLUMNS('weight')"):
+            assert "'weight'" in await capture.fail(f"SELECT {selected} FROM LATEST WHERE _key = '2'")
+            assert len(await capture.read(f"SELECT {selected} FROM LATEST WHERE _key = '1'")) == 1
+
+
+async def test_a_name_that_passes_to_another_column_affects_both_columns_until_the_rows_are_sent_again(tmp_path):
+    async with capture_tables(tmp_path, [("json", "plain"), ("avro", "plain")]) as captures:
+        for capture in captures:
+            table = capture.table
+            table.columns[1:] = [TOTAL, STATUS, SourceColumn("amount")]
+            await table.send("u", [{"id": 1, "total": 10, "status": "paid", "amount": 7}])
+            for value in ("@amount", "@total", "coalesce(@total, @amount)"):
+                assert "belongs to another column" in await capture.fail(f"SELECT sum({value}) FROM LATEST")
+            assert await capture.read("SELECT count(@status) FROM LATEST") == [(10,)]
+            await table.send("u", [{"id": n, "total": 10} for n in range(10) if n != 1])
+            assert await capture.read("SELECT sum(@total), sum(@amount) FROM LATEST") == [(100, 7)]
+
+
 async def test_a_column_that_is_renamed_beside_a_dropped_one_is_not_mistaken_for_that(tmp_path):
     async with capture_tables(tmp_path, [("json", "plain"), ("avro", "plain")]) as captures:
         for capture in captures:
