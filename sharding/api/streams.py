@@ -241,7 +241,7 @@ class StreamSnapshot:
     find_deleted: Callable[[Sequence[TimeRange]], Awaitable[Sequence[TimeRange]]] | None = None
     """Returns ranges that cover the events which clients have deleted within these."""
     list_append_times: Callable[[], Sequence[int]] = tuple
-    """Returns for each partition a time after which nothing was appended, or nothing if this node lacks a replica."""
+    """Returns for each partition a time after which nothing was appended, or nothing if a replica does not say."""
 
 
 class StreamApi(Protocol):

@@ -209,6 +209,7 @@ class ClusterStream(TopicStream):
             deleted_ends=point.first_offsets,
             find_deleted=read.find_deleted,
             prefix=self._find_prefix(read) if (span, after, consistency) == (ALL_TIME, None, LINEARIZABLE) else None,
+            list_append_times=lambda: read.opened.append_times,
         )
 
     def _find_prefix(self, read: TopicRead) -> LogPrefix:

@@ -140,6 +140,8 @@ class OpenedRead(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     historic_splits: int
     freshness: Freshness
     warnings: Sequence[TopicWarning] = ()
+    append_times: Sequence[int] = ()
+    """See `StreamSnapshot.list_append_times`."""
 
 
 class PartResponse(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
@@ -179,6 +181,8 @@ class PartitionPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=Tr
     erasures: tuple[Erasure, ...]
     split_number: int
     was_compacted: bool
+    append_ms: int = 0
+    """A time after which nothing was appended, or 0 if the replica does not say."""
 
 
 class Positions(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
@@ -197,6 +201,7 @@ class Positions(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
 
 
 HIDDEN_WRITES_MIN_FORMAT: Final = 10
+APPEND_TIMES_MIN_FORMAT: Final = 10
 
 
 # READ_STATUS.

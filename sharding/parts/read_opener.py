@@ -271,6 +271,7 @@ class _PartsOpener:
             hidden_ticks=hidden_ticks,
         )
         warnings = [warning for reply in self._replies.values() for warning in reply.positions.warnings]
+        append_times = [position.append_ms for position in positions]
         opened = OpenedRead(
             point=point,
             as_of=as_of,
@@ -278,6 +279,7 @@ class _PartsOpener:
             historic_splits=sum(overlaps(one.span, options.span) for one in self._published) - len(lacking),
             freshness=self._make_freshness(lacks),
             warnings=() if self._level is ConsistencyLevel.SNAPSHOT else warnings[:1],
+            append_times=append_times if all(append_times) else (),
         )
         read = TopicRead(self._coordinator, self._local, opened, parts)
         read.is_coarse = self._is_coarse

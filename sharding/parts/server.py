@@ -40,6 +40,7 @@ from ..streams.hidden_writes import list_transaction_warnings, wait_for_transact
 from ..streams.local_topics import LocalTopic
 from ..streams.stream import StreamFactory, TopicStream, describe_end, describe_live
 from .messages import (
+    APPEND_TIMES_MIN_FORMAT,
     HIDDEN_WRITES_MIN_FORMAT,
     READ_PART,
     READ_POSITIONS,
@@ -180,6 +181,7 @@ class PartServer:
             historic_splits=meta.historic_splits,
             freshness=meta.freshness,
             warnings=warnings if self._node.may_use(MISTYPED_COUNTS_FROM) else [*map(_downgrade, warnings)],
+            append_times=stream.list_append_times() if self._node.may_use(APPEND_TIMES_MIN_FORMAT) else (),
         )
         return msgspec.structs.replace(response, opened=opened)
 
@@ -273,6 +275,7 @@ class PartServer:
                 erasures=chain.erasures,
                 split_number=chain.newest.number,
                 was_compacted=bool(shard.find_compacted_end(request.topic_id, number)),
+                append_ms=self._streams.get_append_ms(chain) if self._node.may_use(APPEND_TIMES_MIN_FORMAT) else 0,
             )
             if number == 0:
                 tick = TickValue.of(topics.last_tick(local.topic))

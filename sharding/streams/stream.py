@@ -107,6 +107,11 @@ class StreamFactory:
     monitor: WarningMonitor
     started_ms: int
 
+    def get_append_ms(self, chain: Chain) -> int:
+        """Return a time after which nothing was appended to a partition."""
+        # The time of the last append is forgotten at a restart and at a change of leader.
+        return chain.newest.last_append_ms or max(self.started_ms, self.progress.watched_since_ms)
+
     def open(self, topic: Topic) -> "TopicStream":
         """Return the query API for a topic. Raises: UnknownTopicError, NotReplicatedHereError."""
         local = self.get_local(topic)
@@ -203,14 +208,11 @@ class TopicStream:
                 found.view.deleted_ends,
                 found.view.prefix if consistency.level is ConsistencyLevel.LINEARIZABLE else None,
                 lambda spans: self._streams.snapshots.compute(partial(find_deleted_times, found.view, spans)),
-                self._list_append_times,
+                self.list_append_times,
             )
 
-    def _list_append_times(self) -> list[int]:
-        # The time of the last append is forgotten at a restart and at a change of leader.
-        unknown_ms = max(self._streams.started_ms, self._streams.progress.watched_since_ms)
-        chains = self._topics.shards_and_chains(self._local.topic)
-        return [chain.newest.last_append_ms or unknown_ms for _, chain in chains]
+    def list_append_times(self) -> list[int]:
+        return [self._streams.get_append_ms(chain) for chain in self._topics.open_chains(self._local.topic)]
 
     def _narrow_span(self, span: TimeRange, conditions: Sequence[Filter]) -> TimeRange:
         """Apply the bounds on timestamp attributes that agree with the event time in the whole topic."""

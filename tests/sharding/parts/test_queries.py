@@ -126,6 +126,18 @@ async def check_tokens(nodes, node_id, name):
     return as_then
 
 
+async def test_a_node_without_a_replica_knows_when_each_partition_was_last_appended_to(tmp_path, monkeypatch):
+    async with query_cluster(tmp_path, 2) as nodes:
+        await nodes.create_on("s", [[1]] * 2, schema=SCHEMA)
+        await nodes.write("s", 20, 1_000, 2_000)
+        expected = (await nodes.stream(1, "s").take_snapshot(ALL_TIME)).list_append_times()
+        assert len(expected) == 2
+        for _ in range(2):
+            snapshot = await nodes.stream(2, "s").take_snapshot(ALL_TIME)
+            assert [*snapshot.list_append_times()] == expected
+            read_in_parts(monkeypatch)
+
+
 async def remove_some(nodes, name):
     """Delete the first records of partition 1, and erase a key."""
     await (await nodes.wait_for_leader(name, 1)).partition(name, 1).raise_log_start(10)
