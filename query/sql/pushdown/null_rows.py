@@ -1,10 +1,11 @@
 """Decides whether an additional row of a table, in which some columns are null, can change a statement's result. Pure.
 
 The row has no effect if a filter or a join rejects it, or if every aggregate ignores it. Any doubt counts as a change.
+A statement that filters, groups or shows the row by a column that marks it has decided for itself what the row means.
 """
 
 from collections.abc import Collection, Iterator
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from ..binding.bindings import Binding, Column, Join, Relation, Source
 from ..syntax.constant_times import get_arguments
@@ -46,18 +47,30 @@ _REJECTED_SIDES: Final = {"INNER": (0, 1), "SEMI": (0, 1), "LEFT": (1,), "ANTI":
 """For each type of join, the sides whose rows vanish if they match nothing."""
 
 
-def may_change_result(binding: Binding, source: Source, null_columns: Collection[Column]) -> bool:
-    """`null_columns` are those columns of the `source` that are null in the row."""
-    pending = [(source, frozenset(null_columns))]
+class RowColumns(NamedTuple):
+    """The columns that are null in the row, and the `markers`, which tell it from the other rows."""
+
+    nulls: frozenset[Column]
+    markers: frozenset[Column]
+
+    def inherit(self, columns: Collection[Column]) -> "RowColumns":
+        """Return those of some further columns that have the values of these."""
+        nulls, markers = (frozenset(one for one in columns if not own.isdisjoint(one.inputs)) for own in self)
+        return RowColumns(nulls, markers)
+
+
+def may_change_result(binding: Binding, source: Source, columns: RowColumns) -> bool:
+    """`columns` are those of the `source`."""
+    pending = [(source, columns)]
     for _ in range(VISITS_MAX):
         if not pending:
             return False
         row = _NullRow(binding, *pending.pop())
-        if row.vanishes():
+        if row.vanishes() or row.is_handled():
             continue
         if not row.is_passed_on():
             return True
-        readers = _find_readers(binding, row.query, row.list_null_results())
+        readers = _find_readers(binding, row.query, row.describe_results())
         if readers is None:
             return True
         pending += readers
@@ -81,25 +94,21 @@ def list_strict_operands(expression: Json) -> list[Json]:
     return arguments if function in _STRICT_FUNCTIONS else []
 
 
-def _find_readers(
-    binding: Binding, query: Relation, nulls: frozenset[Column]
-) -> list[tuple[Source, frozenset[Column]]] | None:
-    """Return the sources that get a result row, with their null columns, or None if the row is used in another way."""
+def _find_readers(binding: Binding, query: Relation, results: RowColumns) -> list[tuple[Source, RowColumns]] | None:
+    """Return the sources that get a result row, with their columns, or None if the row is used in another way."""
     if query.readers:
-        return [(reader, _inherit_nulls(reader.columns.values(), nulls)) for reader in query.readers]
+        return [(reader, results.inherit(reader.columns.values())) for reader in query.readers]
+    if query is binding.queries[0]:
+        return [] if results.markers else None
     for outer in binding.queries:
         if query in outer.operands:
             is_plain_union = get_text(outer.node, "setop_type") == "UNION" and not _selects_rows(outer)
-            return _find_readers(binding, outer, _inherit_nulls(outer.columns, nulls)) if is_plain_union else None
+            return _find_readers(binding, outer, results.inherit(outer.columns)) if is_plain_union else None
         for condition in iter_conjuncts(outer.node):
             is_own = get_node(get_node(condition, "subquery"), "node") is query.node
-            if is_own and condition.get("subquery_type") == "ANY" and nulls.issuperset(query.columns):
+            if is_own and condition.get("subquery_type") == "ANY" and results.nulls.issuperset(query.columns):
                 return []  # A null makes IN unknown instead of false, which WHERE treats alike.
     return None
-
-
-def _inherit_nulls(columns: Collection[Column], nulls: frozenset[Column]) -> frozenset[Column]:
-    return frozenset(column for column in columns if not nulls.isdisjoint(column.inputs))
 
 
 def _selects_rows(query: Relation) -> bool:
@@ -116,11 +125,11 @@ def _selects_rows(query: Relation) -> bool:
 class _NullRow:
     """The row of one source in the SELECT that reads it."""
 
-    def __init__(self, binding: Binding, source: Source, nulls: frozenset[Column]) -> None:
+    def __init__(self, binding: Binding, source: Source, columns: RowColumns) -> None:
         self.query: Final = source.reader
         self._binding = binding
         self._source = source
-        self._nulls = nulls
+        self._nulls, self._markers = columns
         self._aggregates = [node for node in self.query.expressions if is_aggregate(node)]
 
     def vanishes(self) -> bool:
@@ -134,6 +143,14 @@ class _NullRow:
             return all(map(self._is_ignored_by, self._aggregates))
         return self._has_own_group() and self._rejects(get_node(node, "having"))
 
+    def is_handled(self) -> bool:
+        node = self.query.node
+        conditions = [get_node(join.node, "condition") for join in self.query.joins]
+        if self._uses_marker([node.get("where_clause"), node.get("qualify"), *conditions, *self._iter_group_keys()]):
+            return True
+        is_final = self.query is self._binding.queries[0] and not self._aggregates
+        return is_final and bool(self.describe_results().markers)
+
     def is_passed_on(self) -> bool:
         """Return whether the row changes only result rows of the SELECT that have its nulls."""
         if "select_list" not in self.query.node or _selects_rows(self.query):
@@ -144,8 +161,22 @@ class _NullRow:
             return False
         return self._has_own_group() if self._aggregates or is_grouped(self.query.node) else True
 
-    def list_null_results(self) -> frozenset[Column]:
-        return frozenset(filter(self._is_null_column, self.query.columns))
+    def describe_results(self) -> RowColumns:
+        columns = self.query.columns
+        markers = () if self._aggregates else filter(self._is_marker, columns)
+        return RowColumns(frozenset(filter(self._is_null_column, columns)), frozenset(markers))
+
+    def _uses_marker(self, expressions: object) -> bool:
+        binding = self._binding
+        columns = (binding.resolve(node) or binding.receivers.get(id(node)) for node in walk(expressions))
+        return bool(self._markers) and any(column is not None and self._is_marker(column) for column in columns)
+
+    def _is_marker(self, column: Column) -> bool:
+        if column.query is not self.query:
+            return column in self._markers
+        if column.inputs:
+            return any(map(self._is_marker, column.inputs))
+        return self._uses_marker(column.expression)
 
     # Groups and joins
 
@@ -197,7 +228,7 @@ class _NullRow:
     # Expressions
 
     def _is_ignored_by(self, aggregate: Json) -> bool:
-        if self._rejects(get_node(aggregate, "filter")):
+        if self._uses_marker(aggregate) or self._rejects(get_node(aggregate, "filter")):
             return True
         function, arguments = get_function(aggregate), get_arguments(aggregate)
         if function not in _NULL_IGNORING_AGGREGATES or not arguments:

@@ -15,7 +15,7 @@ from store.model.schema import Schema
 from ..binding.bindings import Binding, Column, Source
 from ..pushdown.column_tracer import ColumnTracer
 from ..pushdown.null_routes import Route, find_null_routes
-from ..pushdown.null_rows import may_change_result
+from ..pushdown.null_rows import RowColumns, may_change_result
 from ..pushdown.table_filters import TableFilters
 from ..syntax.expressions import get_string
 from ..syntax.syntax_tree import Json, get_nodes
@@ -194,10 +194,6 @@ class _ChangeTracer(ColumnTracer[_Read]):
         return _check_field(inspector, column, read.field, read.missing, self._get_span(origin.source))
 
     def check_deletions(self, source: Source, reads: Sequence[_Read]) -> list[TopicWarning]:
-        """A statement that names `op` has decided for itself which kinds of events it wants."""
-        for read in reads:
-            if read.origin.source is source and read.origin in self._named and _starts_with_member(read.field, "op"):
-                return []
         table = self._tables[source.relation.table]
         warnings = _check_deletion_events(table.inspector, self._get_span(source))
         if not warnings:
@@ -207,7 +203,11 @@ class _ChangeTracer(ColumnTracer[_Read]):
             fields = list_fields(table.schema, column.stored.stored) if column.stored else []
             if fields and all(_starts_with_member(field, AFTER) for field in fields):
                 null_columns.append(column)
-        return warnings if may_change_result(self._binding, source, null_columns) else []
+        named = (read for read in reads if read.origin.source is source and read.origin in self._named)
+        markers = frozenset(read.origin for read in named if _starts_with_member(read.field, "op"))
+        return (
+            warnings if may_change_result(self._binding, source, RowColumns(frozenset(null_columns), markers)) else []
+        )
 
     def _get_span(self, source: Source) -> TimeRange:
         return self._filters.get_bounds(source)[0]

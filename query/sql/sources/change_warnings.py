@@ -38,8 +38,8 @@ def describe_missing(
         reason = "The column was added after these records, with values for which the connector has sent no events."
         remedy = f"To get the values, {_RESEND}."
     else:
-        reason = "The source table no longer has that column."
-        remedy = f"Omit it from the statement. If it was renamed, read coalesce(NEW_NAME, {name_field(change.name)})."
+        reason = "The source table no longer has that column, or it is generated, so that only a snapshot has it."
+        remedy = f"Omit or compute it. If it was renamed, read coalesce(NEW_NAME, {name_field(change.name)})."
     state = f"lacks the column {change.name!r}"
     return _make_warning(inspector, "missing", column, rows, SOURCE_CHANGED, state, f"{reason} {remedy}")
 

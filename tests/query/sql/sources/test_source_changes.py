@@ -120,6 +120,7 @@ UNCHANGED_BY_DELETIONS = (
     "SELECT count(*) FROM LATEST WHERE @op <> 'd'",
     "SELECT count(*) FILTER (WHERE @op <> 'd') FROM LATEST",
     "SELECT count(*) FROM LATEST WHERE @id IS NOT NULL",
+    "WITH o AS (SELECT @op = 'd' AS is_gone, @id FROM LATEST) SELECT count(*) FROM o WHERE NOT is_gone",
     "SELECT count(*) FROM LATEST WHERE lower(@status) LIKE 'p%' OR @amount BETWEEN 1 AND 2",
     "SELECT count(*) FROM LATEST WHERE _key = '7'",
     "SELECT sum(CASE WHEN @status = 'placed' THEN 1 ELSE 0 END), sum(coalesce(@amount, 0)) FROM LATEST",
@@ -135,6 +136,8 @@ CHANGED_BY_DELETIONS = (
     "SELECT @id FROM LATEST ORDER BY 1",
     "SELECT @status, sum(@amount) FROM LATEST GROUP BY 1 ORDER BY 1",
     "SELECT sum(@amount) / count(*) FROM LATEST",
+    "SELECT count(*), count(*) FILTER (WHERE @op = 'u') FROM LATEST",
+    "WITH o AS (SELECT @op AS op FROM LATEST) SELECT (SELECT count(*) FROM o WHERE op <> 'd'), count(*) FROM o",
     "SELECT avg(coalesce(@amount, 0)) FROM LATEST",
     "SELECT count(*) FROM LATEST WHERE @status IS NULL OR @amount > 1",
     "SELECT count(*) FROM LATEST WHERE @status IS DISTINCT FROM 'placed'",
@@ -162,6 +165,8 @@ async def test_a_deletion_without_a_tombstone_affects_only_the_results_that_it_c
             assert rows != await removed.read(text), text
             assert f"WHERE {kept.table.op} <> 'd'" in message, text
         assert await kept.read("SELECT count(*) FROM LATEST WHERE @op = 'd'") == [(3,)]
+        assert await kept.read("SELECT @op, count(*) FROM LATEST GROUP BY ALL ORDER BY 1") == [("d", 3), ("r", 7)]
+        assert await kept.read("SELECT @op, @id FROM LATEST ORDER BY 1 LIMIT 1") == [("d", None)]
 
 
 async def test_an_old_deletion_that_has_just_arrived_waits_for_its_tombstone(tmp_path):
