@@ -9,6 +9,7 @@ from typing import Final
 
 from ...syntax.constant_times import fold_days, fold_interval_us, fold_months, fold_timestamp_us
 from ...syntax.expressions import make_cast
+from ...syntax.quoting import quote_literal
 from ...syntax.syntax_tree import Json
 from .rules import Call, Rule
 
@@ -41,17 +42,70 @@ def _is_whole_days(call: Call, interval: Json) -> bool:
     return bool(fold_days(make_cast(interval, "INTERVAL") if is_parameter else interval, call.draft.inputs))
 
 
+def _is_unambiguous_constant(call: Call) -> bool:
+    """Return whether a time plus or minus days is a constant that is in no repeated hour.
+
+    Folding rejects the hours that repeat in Python's time zone database. DuckDB has its own, so it must agree.
+    """
+    inputs = call.draft.inputs
+    result_us = fold_timestamp_us(call.node, inputs)
+    if result_us is None:
+        return False
+    start_us, days_us = fold_timestamp_us(call.operands[0], inputs), fold_days(call.operands[1], inputs)
+    if start_us is None or days_us is None:
+        return False
+    zone = quote_literal(str(inputs.zone))
+    local_time = f"timezone({zone}, make_timestamptz({start_us})) {call.name} to_microseconds({days_us})"
+    return call.draft.connection.compute(f"SELECT epoch_us(timezone({zone}, {local_time}))") == result_us
+
+
 def _add_interval(call: Call) -> str | None:
     inputs = call.draft.inputs
     time, at = ("$1", 1) if call.types[0] == "TIMESTAMPTZ" else ("$2", 0)
     interval = call.operands[at]
     if has_clock_changes(inputs.zone) and _is_whole_days(call, interval):
-        # A time that folds is in no repeated hour, and must stay foldable because it narrows the scan.
-        is_unambiguous = fold_timestamp_us(call.node, inputs) is not None
-        return None if is_unambiguous else spell_local_shift(time, call.name, f"${at + 1}::INTERVAL")
+        # A constant outside a repeated hour must stay foldable, because it narrows the scan.
+        return None if _is_unambiguous_constant(call) else spell_local_shift(time, call.name, f"${at + 1}::INTERVAL")
     if fold_interval_us(interval, inputs) is not None or fold_months(interval):
         return None
     return spell_shift(time, call.name, f"${at + 1}", inputs.zone)
+
+
+def _is_plain_step(call: Call) -> bool:
+    """Return whether the step of a series of zoned times is known to be one that DuckDB adds as PostgreSQL does."""
+    inputs, step = call.draft.inputs, call.operands[2]
+    if _is_whole_days(call, step):
+        return not has_clock_changes(inputs.zone)
+    typed_step = make_cast(step, "INTERVAL") if step["class"] == "PARAMETER" else step
+    return fold_interval_us(typed_step, inputs) is not None or bool(fold_months(step))
+
+
+def _spell_series(call: Call) -> str:
+    """Return SQL for the list of times that the struct `_series` describes.
+
+    Each time depends on the one before it. Appending them one by one takes quadratic time, so that is only done if
+    DuckDB's series fails a check.
+    """
+    start, stop, step = "_series['start']", "_series['stop']", "_series['step']"
+    zone = call.draft.inputs.zone
+
+    def keep_within(times: str) -> str:
+        return f"list_filter({times}, lambda _time: if({step} > INTERVAL '0 days', _time <= {stop}, _time >= {stop}))"
+
+    series = f"generate_series({start}, {stop}, {step})"
+    later = f"list_transform({series}, lambda _time, _number: if(_number = 1, _time, _time::TIMESTAMP::TIMESTAMPTZ))"
+    if _is_whole_days(call, call.operands[2]):
+        return keep_within(later)
+    calendar_part = f"date_trunc('day', {step})"
+    guess = f"if({calendar_part} = {step}, {keep_within(later)}, {series})"
+    successors = f"list_transform(_guess, lambda _time: {spell_shift('_time', '+', step, zone)})"
+    is_right = f"_guess = {keep_within(f'list_prepend({start}, {successors})')}"
+    # The guess can be too short, but not by half.
+    rounds = f"list_transform(range(2 * len(_guess) + 2), lambda _round: [{start}])"
+    append = f"list_append(_times, {spell_shift('_times[-1]', '+', step, zone)})"
+    appended = keep_within(f"list_reduce({rounds}, lambda _times, _round: {append})")
+    checked = f"list_transform([{guess}], lambda _guess: if({is_right}, _guess, {appended}))[1]"
+    return f"if({calendar_part} = INTERVAL '0 days', {series}, {checked})"
 
 
 def _generate_times(call: Call) -> str | None:
@@ -61,12 +115,10 @@ def _generate_times(call: Call) -> str | None:
         return None
     kind = "TIMESTAMP" if bounds - {"DATE"} == {"TIMESTAMP"} else "TIMESTAMPTZ"
     series = f"generate_series($1::{kind}, $2::{kind}, $3::INTERVAL)"
-    may_repeat = kind == "TIMESTAMPTZ" and has_clock_changes(call.draft.inputs.zone)
-    if not (may_repeat and _is_whole_days(call, call.operands[2])):
+    if kind == "TIMESTAMP" or _is_plain_step(call):
         return series
-    later = f"list_transform({series}, lambda _time, _number: if(_number = 1, _time, _time::TIMESTAMP::TIMESTAMPTZ))"
-    within = "list_filter(_series['times'], lambda _time: _time <= _series['stop'])"
-    times = f"list_transform([{{times: {later}, stop: $2::{kind}}}], lambda _series: {within})[1]"
+    given = f"{{start: $1::{kind}, stop: $2::{kind}, step: $3::INTERVAL}}"
+    times = f"list_transform([{given}], lambda _series: {_spell_series(call)})[1]"
     for query in call.draft.binding.queries:
         for source in query.sources:
             if source.node.get("function") is call.node:

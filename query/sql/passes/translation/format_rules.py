@@ -26,12 +26,15 @@ _FIELDS: Final = "|".join(map(re.escape, sorted([*_PRINTED, *_OTHERS.split()], k
 _PREFIX: Final = "FM|fm|TM|tm"
 """`TM` translates names, which in the locale C only removes their padding."""
 _TIME_TOKEN: Final = re.compile(
-    rf'(?s)({_PREFIX})?((?:Month|Mon|Day|Dy|{_FIELDS}|{_FIELDS.lower()})(?:TH|th|SP)?)|"((?>\\.|[^"])*+)"?|(?:{_PREFIX})?(\\"|.)'
+    rf"(?s)({_PREFIX})?((?:Month|Mon|Day|Dy|{_FIELDS}|{_FIELDS.lower()})(?:TH|th|SP)?)"
+    rf'|(?:{_PREFIX})\Z|(?:{_PREFIX})?(?:"((?>\\.|[^"])*+)"?|(\\"|.))'
 )
 _NUMBER_TEXT: Final = r"""(?>FM|fm|"(?>\\.|[^"])*+"|\\"|[^A-Za-z0-9.,"\\])*+"""
 """Matches the text before or after the digits. Letters must be quoted, because many of them are fields."""
 _NUMBER: Final = re.compile(rf"(?s)({_NUMBER_TEXT})([90][90,Gg]{{0,40}})(?:[.Dd]([90]{{1,18}}))?({_NUMBER_TEXT})")
 _NUMBER_TEXT_TOKEN: Final = re.compile(r'(?s)(FM|fm)|"((?>\\.|[^"])*+)"|(\\"|.)')
+_SIGNIFICANT_DIGITS: Final = {"FLOAT": 6, "DOUBLE": 15}
+"""PostgreSQL prints no decimal places of a floating-point number beyond these digits."""
 _SPECIFIER: Final = re.compile(r"(?s)%(?:([1-9]\d{0,3})\$)?(-?)(\d{0,6})(.?)|([^%]+)")
 _CONVERSIONS: Final = {
     "s": "again(concat({0}))", "L": "again(quote_nullable(CASE WHEN {0} IS NOT NULL THEN again(concat({0})) END))",
@@ -57,6 +60,8 @@ def _print_time(_: Call, text: str) -> str:
     parts = list[tuple[bool, str]]()
     for code, field, is_padded in _read_time_format(text, _PRINTED):
         part = plain = f"strftime($1, '{code}')"
+        if not code:
+            part = "''"  # strftime() rejects an empty format.
         if field and code[0] != "%":
             part = code
         if code in {"%B", "%b", "%A", "%a", "%p"}:
@@ -108,22 +113,38 @@ def _print_number(call: Call, text: str) -> str:
     suffix, is_filled_after = _read_number_text(after)
     fill_mode = is_filled_before or is_filled_after
     places, scale = whole.replace(",", ""), len(fraction)
-    is_binary = call.types[0] in {"DOUBLE", "FLOAT"}
-    rounded = f"printf('%.{scale}f', $1)" if is_binary else f"$1::VARCHAR::DECIMAL(38, {scale})::VARCHAR"
+    optional_places = scale - len(fraction.rstrip("9"))
+    printed_places = "length(split_part(_number, '.', 2))::INTEGER"
+    cut_places = f"({scale} - {printed_places})"
     digits, zeros = "ltrim(split_part(_number, '.', 1), '-0')", max(len(places.lstrip("9")), int(not fraction))
     padded = f"lpad(lpad({digits}, greatest(length({digits})::INTEGER, {zeros}), '0'), {len(places)}, ' ')"
     groups = [f"(.{{{len(one)}}})" for one in whole.split(",")]
     commas = ",".join(f"\\{at + 1}" for at in range(len(groups)))
     body = f"ltrim(regexp_replace({padded}, '{''.join(groups)}', '{commas}'), ' ,') || regexp_extract(_number, '[.].*')"
     if fill_mode:
-        body = (
-            f"regexp_replace(regexp_replace({body}, '0{{0,{scale - len(fraction.rstrip('9'))}}}$', ''), '^[.]$', '0.')"
-        )
-    body = f"if(length({digits}) > {len(places)}, '{re.sub('[90]', '#', f'{whole}.{fraction}'.rstrip('.'))}', {body})"
-    body = f"regexp_extract(_number, '-') || {body}"
-    body = body if fill_mode else f"lpad({body}, {found.start(4) - found.end(1) + 1}, ' ')"
+        optional_zeros = rf"'(\.\d{{{scale - optional_places}}}\d*?)0*$'"
+        body = rf"regexp_replace(regexp_replace({body}, {optional_zeros}, '\1'), '^[.]$', '0.')"
+    overflows = f"length({digits}) > {len(places)}"
+    hashes = f"'{re.sub('[90]', '#', whole)}{'.' if fraction else ''}' || repeat('#', {printed_places})"
+    body = f"regexp_extract(_number, '-') || if({overflows}, {hashes}, {body})"
+    has_point = f"({scale} > 0 AND ({printed_places} > 0 OR {overflows}))"
+    if not fill_mode:
+        body = f"lpad({body}, {len(whole) + 1} + {has_point}::INTEGER + {printed_places}, ' ')"
+    if after and call.types[0] in _SIGNIFICANT_DIGITS:
+        # PostgreSQL's result ends at the first place that it must print and has no digit for.
+        spare_places = f"if({has_point}, {optional_places}, 0)" if fill_mode else "0"
+        suffix = f"if({cut_places} > {spare_places}, '', {suffix})"
     body = guard("_number LIKE '%n%'", "to_char() takes only finite numbers. Cast others to text.", body)
-    return f"list_transform([{rounded}], lambda _number: {prefix} || {body} || {suffix})[1]"
+    return f"list_transform([{_round_number(call, scale)}], lambda _number: {prefix} || {body} || {suffix})[1]"
+
+
+def _round_number(call: Call, scale: int) -> str:
+    """Return a template for the text of a number with at most `scale` decimal places."""
+    if call.types[0] not in _SIGNIFICANT_DIGITS:
+        return f"$1::VARCHAR::DECIMAL(38, {scale})::VARCHAR"
+    significant_places = f"{_SIGNIFICANT_DIGITS[call.types[0]]} - length(printf('%.0f', abs(_value)))"
+    rounded = f"printf('%.*f', greatest(0, least({scale}, {significant_places}))::INTEGER, _value)"
+    return f"list_transform([$1], lambda _value: {rounded})[1]"
 
 
 def _format(call: Call, text: str) -> str | None:

@@ -9,7 +9,7 @@ from typing import Final, cast
 
 from ...syntax.constant_times import get_cast_type
 from ...syntax.syntax_tree import Json, get_node
-from .rule_actions import guard
+from .rule_actions import flatten_texts, guard
 from .rules import Call, Rule
 
 CONTAINMENT_DEPTH_MAX: Final = 16
@@ -153,8 +153,8 @@ RULES: Final = (
     Rule("@> <@", f"{_DOCUMENT} ({_DOCUMENT}|{_UNTYPED})|{_UNTYPED} {_DOCUMENT}", _contain),
     Rule("@> <@", rf"STRUCT\[\] (JSON|{_UNTYPED})", lambda call: f"again(again($1::VARCHAR)::JSON {call.name} $2)"),
     Rule("~has_key", 2, f"list_contains({_STRINGS}, $2::VARCHAR)"),
-    Rule("~has_any_key", 2, f"list_has_any({_STRINGS}, $2::VARCHAR[])"),
-    Rule("~has_all_keys", 2, f"list_has_all({_STRINGS}, $2::VARCHAR[])"),
+    Rule("~has_any_key", 2, lambda call: f"list_has_any({_STRINGS}, {flatten_texts(call, 2)})"),
+    Rule("~has_all_keys", 2, lambda call: f"list_has_all({_STRINGS}, {flatten_texts(call, 2)})"),
     Rule("~jsonb_object_keys", 1, _SORTED_KEYS),
     Rule("jsonb_object_keys", 1, f"unnest({_SORTED_KEYS})"),
 )

@@ -8,7 +8,7 @@ from store.errors import InvalidQueryError
 
 from ...binding.postgres.spelling import QUANTIFIED_LIKES
 from ...syntax.quoting import quote_literal
-from .rule_actions import TEXT, guard, read_constant, with_constant
+from .rule_actions import TEXT, flatten_texts, guard, read_constant, with_constant
 from .rules import BOTH, Call, Rule
 
 ALTERNATIVES_MAX: Final = 256
@@ -173,7 +173,7 @@ def _match_patterns(call: Call) -> str:
     operator, _, quantifier = call.name.removeprefix("~").rpartition("_")
     deciding = quantifier == "any"
     text = "$1::VARCHAR" if call.types[0] in {"BLOB", "NULL"} else "$1"
-    given = f"[{{text: {text}, patterns: $2::VARCHAR[]}}]"  # DuckDB allows no subquery in a lambda.
+    given = f"[{{text: {text}, patterns: {flatten_texts(call, 2)}}}]"  # DuckDB allows no subquery in a lambda.
     matches = rf"list_transform(_given['patterns'], lambda _pattern: {operator}_escape(_given['text'], _pattern, '\'))"
     result = f"""CASE WHEN list_contains(_matches, {deciding}) THEN {deciding}
         WHEN list_count(_matches) = len(_matches) THEN {not deciding} END"""

@@ -1,11 +1,13 @@
-"""Gives a frame such as `RANGE interval '1 day' PRECEDING` PostgreSQL's rows around a change of clocks. Blocks.
+"""Gives a frame such as `RANGE interval '1 day' PRECEDING` PostgreSQL's rows if its offset has days or months. Blocks.
 
-A day before 02:50 can be later than a day before 03:10, if that day skipped an hour. PostgreSQL never moves an end of a
-frame backward, so the end is the running maximum of these times. That is another window function, and DuckDB cannot
-nest two. The SELECT is therefore split: an inner one computes all operands, and an outer one the original windows.
+A day before 02:50 can be later than a day before 03:10, if that day skipped an hour. In any zone, a month before
+March 28 at 23:00 is later than a month before March 29 at 01:00. PostgreSQL never moves an end of a frame backward, so
+the end is the running maximum of these times. That is another window function, and DuckDB cannot nest two. The SELECT
+is therefore split: an inner one computes all operands, and an outer one the original windows.
 """
 
 from copy import deepcopy
+from datetime import UTC, tzinfo
 from functools import partial
 from typing import Final, cast
 
@@ -17,6 +19,7 @@ from ...syntax.expressions import (
     iter_expressions,
     make_cast,
     make_reference,
+    make_string,
     wrap,
 )
 from ...syntax.syntax_tree import Json, get_bare_name, get_node, get_nodes, get_strings, get_text, walk
@@ -27,18 +30,18 @@ from .expression_types import ExpressionTypes
 from .rules import Call, Rewriter, copy_repeats
 
 _OFFSET_KINDS: Final = frozenset(("EXPR_PRECEDING_RANGE", "EXPR_FOLLOWING_RANGE"))
-_ZONED_MARK: Final = "has_zoned_key"
+_KEY_TYPE_MARK: Final = "timestamp_key_type"
 _INNER_CLAUSES: Final = ("from_table", "where_clause", "group_expressions", "group_sets", "having", "sample")
 
 
 def type_range_frames(types: ExpressionTypes) -> bool:
-    """Make a parameter that is the offset from a time an interval, and mark the windows whose key has a zone."""
+    """Make a parameter that is the offset from a time an interval, and mark the windows whose key is a timestamp."""
     is_changed = False
     for window, *_ in [*types.calls.values()]:
         for end in _list_offset_ends(window):
             key_type = types.find_name(_get_key(window))
-            if key_type == "TIMESTAMPTZ":
-                window[_ZONED_MARK] = True
+            if key_type.startswith("TIMESTAMP"):
+                window[_KEY_TYPE_MARK] = key_type
             offset = get_node(window, f"{end}_expr")
             if offset["class"] == "PARAMETER" and key_type.startswith(("DATE", "TIME", "INTERVAL")):
                 wrap(offset, partial(make_cast, type_name="INTERVAL"))
@@ -62,12 +65,12 @@ def advance_range_frames(draft: Draft) -> bool:
                 OVER (ORDER BY _ts ROWS UNBOUNDED PRECEDING), 0)) AS "~operand 1", _ts AS "~operand 2"
             FROM events)
     """
-    if not (draft.is_postgresql and has_clock_changes(draft.inputs.zone)):
+    if not draft.is_postgresql:
         return False
     is_changed = False
     for query in draft.binding.queries:
-        windows = [one for one in query.expressions if _ZONED_MARK in one and _list_calendar_ends(one, draft)]
-        if not windows or not _has_adjacent_stars(query.node):
+        windows = [one for one in query.expressions if _KEY_TYPE_MARK in one and _list_calendar_ends(one, draft)]
+        if not windows:
             continue
         splitter = _SelectSplitter(query.node, draft)
         for window in windows:
@@ -84,6 +87,10 @@ def _get_key(window: Json) -> Json:
     return get_node(get_nodes(window, "orders")[0], "expression")
 
 
+def _get_key_zone(window: Json, draft: Draft) -> tzinfo:
+    return draft.inputs.zone if window[_KEY_TYPE_MARK] in {"TIMESTAMPTZ", "TIMESTAMP_NS"} else UTC
+
+
 def _list_offset_ends(window: Json) -> list[str]:
     """Return the ends of a RANGE frame that have an offset."""
     has_one_key = window["class"] == "WINDOW" and len(get_nodes(window, "orders")) == 1
@@ -91,20 +98,17 @@ def _list_offset_ends(window: Json) -> list[str]:
 
 
 def _list_calendar_ends(window: Json, draft: Draft) -> list[str]:
-    """Return the ends of a frame whose offsets may have days or months."""
+    """Return the ends of a frame whose offsets may have months, or days of different lengths."""
+    do_days_vary = has_clock_changes(_get_key_zone(window, draft))
     ends = list[str]()
     for end in _list_offset_ends(window):
         offset = get_node(window, f"{end}_expr")
-        is_exact = fold_interval_us(offset, draft.inputs) is not None and not fold_days(offset, draft.inputs)
-        if is_constant(offset) and not is_exact:
+        has_varying_days = do_days_vary and fold_days(offset, draft.inputs)
+        is_exact = fold_interval_us(offset, draft.inputs) is not None and not has_varying_days
+        is_same_for_all_rows = is_constant(offset) or offset["class"] == "SUBQUERY"
+        if is_same_for_all_rows and not is_exact:
             ends.append(end)
     return ends
-
-
-def _has_adjacent_stars(select: Json) -> bool:
-    """Return whether one star of the outer SELECT can stand for all stars of the inner one."""
-    positions = [at for at, item in enumerate(get_nodes(select, "select_list")) if item["class"] == "STAR"]
-    return not positions or positions[-1] - positions[0] < len(positions)
 
 
 def _make_distance(window: Json, end: str, draft: Draft) -> Json:
@@ -113,10 +117,12 @@ def _make_distance(window: Json, end: str, draft: Draft) -> Json:
     is_earlier = (window[end] == "EXPR_PRECEDING_RANGE") != is_descending
     operator = "-" if is_earlier else "+"
     offset = get_node(window, f"{end}_expr")
+    # A time in nanoseconds is an instant too, although DuckDB's type has no zone.
+    time = "make_timestamptz(epoch_us($1))" if window[_KEY_TYPE_MARK] == "TIMESTAMP_NS" else "$1"
     if fold_days(offset, draft.inputs):
-        bound = spell_local_shift("$1", operator, "$2::INTERVAL")
+        bound = spell_local_shift(time, operator, "$2::INTERVAL")
     else:
-        bound = spell_shift("$1", operator, "$2", draft.inputs.zone)
+        bound = spell_shift(time, operator, "$2", _get_key_zone(window, draft))
     reached = f"{'min' if is_descending else 'max'}(epoch_us({bound})) OVER (ROWS UNBOUNDED PRECEDING)"
     distance_us = f"epoch_us($1) - {reached}" if is_earlier else f"{reached} - epoch_us($1)"
     call = Call(window, "RANGE", [_get_key(window), offset], draft, Rewriter(draft, {}))
@@ -133,7 +139,6 @@ class _SelectSplitter:
         self._select = select
         self._binding = draft.binding
         self._items = get_nodes(select, "select_list")
-        self._has_star = any(item["class"] == "STAR" for item in self._items)
         self._added: list[Json] = []
         self._references: set[int] = set()
 
@@ -149,30 +154,28 @@ class _SelectSplitter:
         select = self._select
         # The items keep their positions and names in the subquery, because GROUP BY may refer to them.
         inner_items = [self._copy_item(item, position) for position, item in enumerate(self._items)]
-        outer_items = [self._lift_item(item) for item in self._items]
+        outer_items = [self._lift_item(item, position) for position, item in enumerate(self._items)]
         for clause in ("qualify", "modifiers"):
             if clause in select:
                 select[clause] = self._lift(select[clause], frozenset(), is_after_select=True)
         inner = select_all(get_node(select, "from_table"))
         inner.update({clause: select.pop(clause) for clause in _INNER_CLAUSES if clause in select})
         inner["select_list"] = [*inner_items, *self._added]
-        stars = [item for item in outer_items if item["class"] == "STAR"]
-        for star in stars:
-            star["exclude_list"] = [item["alias"] for item in get_nodes(inner, "select_list") if "alias" in item]
-        select["select_list"] = [item for item in outer_items if item["class"] != "STAR" or item is stars[0]]
+        select["select_list"] = outer_items
         select["from_table"] = make_subquery(inner)
 
     def _copy_item(self, item: Json, position: int) -> Json:
         if item["class"] == "STAR":
-            return item
-        name = f"~item {position}"
+            # The prefix lets the outer SELECT find the columns of this star, whose names DuckDB puts in place of \0.
+            return item | {"columns": True, "alias": f"~item {position} " + (get_text(item, "alias") or r"\0")}
         if self._must_stay(item, frozenset()):
-            return NULL | {"alias": name}
-        return deepcopy(item) | {"alias": name} if self._has_star else deepcopy(item)
+            return NULL | {"alias": f"~item {position}"}
+        return deepcopy(item)
 
-    def _lift_item(self, item: Json) -> Json:
+    def _lift_item(self, item: Json, position: int) -> Json:
         if item["class"] == "STAR":
-            return {"class": "STAR", "type": "STAR"}
+            pattern = make_string(f"(?s)^~item {position} (.*)")
+            return {"class": "STAR", "type": "STAR", "columns": True, "expr": pattern, "alias": r"\1"}
         lifted = cast("Json", self._lift(item, frozenset(), is_after_select=False))
         if "alias" not in item and item["class"] == "COLUMN_REF":
             return lifted | {"alias": get_strings(item, "column_names")[-1]}

@@ -32,6 +32,14 @@ def guard(condition: str, message: str, template: str = "$0") -> str:
     return f"CASE WHEN {condition} THEN error({quote_literal(message)}) ELSE {template} END"
 
 
+def flatten_texts(call: Call, number: int) -> str:
+    """Return a template for all elements of an operand that is an array of text with any number of dimensions."""
+    elements = f"${number}"
+    for _ in range(call.types[number - 1].count("[") - 1):
+        elements = f"flatten({elements})"
+    return f"{elements}::VARCHAR[]"
+
+
 def read_constant(call: Call, number: int) -> str | None:
     """Return the text of an operand. It is empty if that is missing, null or not known yet, and None if it varies."""
     if number > len(call.operands):

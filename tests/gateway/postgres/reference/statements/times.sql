@@ -47,3 +47,25 @@ SELECT date_trunc('day', _ts) AS day, count(*), sum(count(*)) OVER (ORDER BY dat
 SELECT DISTINCT a.tag, count(*) OVER (PARTITION BY a.tag ORDER BY b._ts RANGE '90 days' PRECEDING) FROM t a LEFT JOIN t b ON a.n = b.id ORDER BY 1, 2
 WITH c AS (SELECT id, _ts FROM t) SELECT count(*) OVER (ORDER BY _ts RANGE '1 day' PRECEDING), c.*, id + 1 AS next FROM c ORDER BY c.id
 SELECT id, count(*) OVER (ORDER BY _ts::date RANGE '1 day' PRECEDING), count(*) OVER (ORDER BY _ts RANGE '23 hours' PRECEDING) FROM t ORDER BY id
+SELECT a.*, count(*) OVER (ORDER BY a.g RANGE '1 day' PRECEDING), b.* FROM generate_series(timestamptz '2026-03-29 01:10', '2026-03-29 04:00', '50 minutes') b(h), LATERAL (VALUES (h), (h + interval '23 hours')) a(g) ORDER BY g
+SET TIME ZONE 'America/Havana'
+SELECT timestamptz '2025-11-01 00:00' + interval '1 day', g + interval '1 day' FROM unnest(ARRAY['2025-11-01 00:00']::timestamptz[]) g
+-- Time zone databases disagree about this night, so only the equality of a constant and a column is recorded.
+SELECT timestamptz '2026-10-31 00:00' + interval '1 day' = g + interval '1 day' FROM unnest(ARRAY['2026-10-31 00:00']::timestamptz[]) g
+-- Series whose step has several parts, or is negative or computed
+SET TIME ZONE 'America/New_York'
+SELECT * FROM generate_series(timestamptz '2026-10-30 01:30', '2026-11-03', '1 day 0 hours')
+SELECT * FROM generate_series(timestamptz '2026-10-30 01:10', '2026-11-04', '1 day 10 minutes')
+SELECT generate_series(timestamptz '2026-11-04 01:30', '2026-11-01 01:45-04', '-1 day'), generate_series(timestamptz '2027-05-20 01:30', '2026-11-01 01:45-04', '-200 days')
+SELECT id, d FROM t, generate_series(timestamptz '2026-10-26 01:30', '2026-11-02', n * interval '1 day') d WHERE id IN (2, 3, 6) ORDER BY id, d
+SELECT * FROM generate_series(timestamptz '2026-11-01 00:00', '2026-11-01 03:00', '1 hour 10 minutes')
+SET TIME ZONE 'UTC'
+SELECT * FROM generate_series(timestamptz '2026-05-01', '2025-12-01', '-1 month -1 day')
+-- Frames of months at the end of a month
+SELECT g, count(*) OVER (ORDER BY g RANGE '1 month' PRECEDING), count(*) OVER (ORDER BY g::timestamp RANGE '1 month' PRECEDING), count(*) OVER (ORDER BY g::date RANGE '1 month' PRECEDING), count(*) OVER (ORDER BY g RANGE (SELECT interval '1 month') PRECEDING) FROM unnest(ARRAY['2026-02-28 12:00', '2026-03-28 23:00', '2026-03-29 01:00', '2026-03-31 01:00', 'infinity', NULL]::timestamptz[]) g ORDER BY g
+SELECT string_agg(concat(a, '/', b), ' ' ORDER BY g) FROM (SELECT *, count(*) OVER (ORDER BY g RANGE BETWEEN '1 month' PRECEDING AND '1 month' FOLLOWING) a, count(*) OVER (ORDER BY g DESC RANGE BETWEEN '1 month 1 day' PRECEDING AND '1 month 1 hour' FOLLOWING) b FROM generate_series(timestamp '2026-01-27', '2026-04-02', '17 hours') g) w
+WITH c AS (SELECT id, _ts FROM t) SELECT a.*, count(*) OVER (ORDER BY a._ts RANGE '1 month' PRECEDING), b.*, a.id + 1 AS next, * FROM c a JOIN c b USING (id) ORDER BY 1
+SELECT id, tag, doc, c FROM (SELECT *, count(*) OVER (ORDER BY _ts RANGE '1 month' PRECEDING) c FROM t) w WHERE n > 0 ORDER BY id
+-- Prefixes without a field, and the significant digits of floating-point numbers
+SELECT to_char(_ts, 'FM"x"DD'), to_char(_ts, 'TM"DD"MM fm-DD'), to_char(_ts, 'DDFM'), to_char(_ts, 'FMDDFM'), to_char(_ts, 'Q""Q') FROM t ORDER BY id
+SELECT to_char(x::float4, '9999999.999'), to_char(x::float4, 'FM9999990.099999" m"'), to_char(x::float4, '990.00000" m"'), to_char(x::float4, 'FM99.999990" m"'), to_char(x, '9,999,990.9999999999999999'), to_char(x * 1e9, 'FM9999999999999999.00') FROM t ORDER BY id
