@@ -11,11 +11,17 @@ from datetime import UTC, tzinfo
 from functools import partial
 from typing import Final, cast
 
+from ...binding.bindings import Relation
 from ...syntax.constant_times import fold_days, fold_interval_us
 from ...syntax.expressions import (
+    NAMING_FUNCTIONS,
     NULL,
     get_function,
+    get_integer,
+    has_star,
+    is_aggregate,
     is_constant,
+    is_grouped,
     iter_expressions,
     make_cast,
     make_reference,
@@ -32,6 +38,8 @@ from .rules import Call, Rewriter, copy_repeats
 _OFFSET_KINDS: Final = frozenset(("EXPR_PRECEDING_RANGE", "EXPR_FOLLOWING_RANGE"))
 _KEY_TYPE_MARK: Final = "timestamp_key_type"
 _INNER_CLAUSES: Final = ("from_table", "where_clause", "group_expressions", "group_sets", "having", "sample")
+_CONDITIONAL_TYPES: Final = frozenset(("CASE_EXPR", "OPERATOR_COALESCE", "CONJUNCTION_AND", "CONJUNCTION_OR"))
+_COMPOUND_CLASSES: Final = frozenset(("BETWEEN", "CASE", "CAST", "COMPARISON", "CONJUNCTION", "FUNCTION", "OPERATOR"))
 
 
 def type_range_frames(types: ExpressionTypes) -> bool:
@@ -70,7 +78,7 @@ def advance_range_frames(draft: Draft) -> bool:
     is_changed = False
     for query in draft.binding.queries:
         windows = [one for one in query.expressions if _KEY_TYPE_MARK in one and _list_calendar_ends(one, draft)]
-        if not windows:
+        if not windows or not _can_split(query, draft):
             continue
         splitter = _SelectSplitter(query.node, draft)
         for window in windows:
@@ -111,6 +119,38 @@ def _list_calendar_ends(window: Json, draft: Draft) -> list[str]:
     return ends
 
 
+def _can_split(query: Relation, draft: Draft) -> bool:
+    """Return whether the outer SELECT can do without the tables, and each operand is a single column."""
+    own_columns = {id(column) for source in query.sources for column in source.columns.values()}
+    clauses = [query.node.get(name) for name in ("select_list", "qualify", "modifiers")]
+    for node in iter_expressions(clauses, lambda _: False):
+        if node["class"] != "STAR" and has_star(node):
+            has_columns_call = any(part.get("columns") for part in iter_expressions(node, lambda _: False))
+            if has_columns_call or _has_window(node):
+                return False
+        if node["class"] == "SUBQUERY" and _has_window(get_node(node, "child")):
+            references = [part for part in walk(get_node(node, "subquery")) if part.get("class") == "COLUMN_REF"]
+            if any(id(draft.binding.resolve(reference)) in own_columns for reference in references):
+                return False
+    return True
+
+
+def _has_window(expression: Json) -> bool:
+    return any(node["class"] == "WINDOW" for node in iter_expressions(expression))
+
+
+def _reads_group(expression: Json) -> bool:
+    return is_aggregate(expression) or expression["type"] == "GROUPING_FUNCTION"
+
+
+def _name_fields(call: Json) -> None:
+    """Spell the name that a column gives its field in a call such as `struct_pack(id)`."""
+    for argument in get_nodes(call, "arguments"):
+        value = get_node(argument, "expression")
+        if value["class"] == "COLUMN_REF":
+            argument.setdefault("name", get_strings(value, "column_names")[-1])
+
+
 def _make_distance(window: Json, end: str, draft: Draft) -> Json:
     """Return the interval between a row and an end of its frame, in microseconds."""
     is_descending = get_nodes(window, "orders")[0].get("type") == "DESCENDING"
@@ -141,6 +181,7 @@ class _SelectSplitter:
         self._items = get_nodes(select, "select_list")
         self._added: list[Json] = []
         self._references: set[int] = set()
+        self._conditional_parts: set[int] = set()
 
     def add_column(self, expression: Json) -> Json:
         """Have the subquery compute an expression, and return a reference to it."""
@@ -160,6 +201,8 @@ class _SelectSplitter:
                 select[clause] = self._lift(select[clause], frozenset(), is_after_select=True)
         inner = select_all(get_node(select, "from_table"))
         inner.update({clause: select.pop(clause) for clause in _INNER_CLAUSES if clause in select})
+        inner["aggregate_handling"] = select["aggregate_handling"]
+        select["aggregate_handling"] = "STANDARD_HANDLING"
         inner["select_list"] = [*inner_items, *self._added]
         select["select_list"] = outer_items
         select["from_table"] = make_subquery(inner)
@@ -192,14 +235,41 @@ class _SelectSplitter:
             is_result_name = is_after_select and self._find_item(node) is not None
             if is_result_name or node["class"] == "POSITIONAL_REFERENCE" or is_constant(node):
                 return node
-            if not self._must_stay(node, parameters):
+            if not self._must_stay(node, parameters) and id(node) not in self._conditional_parts:
                 return self.add_column(node) | ({"alias": node["alias"]} if "alias" in node else {})
+            if node["type"] in _CONDITIONAL_TYPES or get_function(node) in {"if", "ifnull"}:
+                self._keep_conditional_parts(node)
+            if get_function(node) in NAMING_FUNCTIONS:
+                _name_fields(node)
             if node["class"] == "LAMBDA":
                 parameters |= {get_bare_name(one) for one in walk(get_node(node, "lhs"))} - {""}
         return {
             key: child if key == "subquery" else self._lift(child, parameters, is_after_select=is_after_select)
             for key, child in node.items()
         }
+
+    def _keep_conditional_parts(self, choice: Json) -> None:
+        """Keep the operations of a choice in the outer SELECT, because they may fail in the rows that skip them."""
+        for node in iter_expressions(choice, self._is_indivisible):
+            if not self._is_indivisible(node):
+                self._conditional_parts.add(id(node))
+
+    def _is_indivisible(self, expression: Json) -> bool:
+        """Return whether the operands of an expression may be unavailable after grouping, or it has none."""
+        if expression["class"] not in _COMPOUND_CLASSES or _reads_group(expression):
+            return True
+        parts = [*iter_expressions(expression)]
+        follows_grouping = any(part["class"] == "WINDOW" or _reads_group(part) for part in parts)
+        return not follows_grouping and self._may_group_by_expression()
+
+    def _may_group_by_expression(self) -> bool:
+        keys = get_nodes(self._select, "group_expressions")
+        for key in keys:
+            position = get_integer(key) or 0
+            item = self._items[position - 1] if 0 < position <= len(self._items) else self._find_item(key)
+            if (item or key)["class"] != "COLUMN_REF":
+                return True
+        return not keys and is_grouped(self._select)
 
     def _must_stay(self, expression: Json, parameters: frozenset[str]) -> bool:
         """Return whether an expression depends on a window function, multiplies rows, or is a part of a lambda."""
