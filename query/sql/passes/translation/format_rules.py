@@ -103,7 +103,9 @@ def _read_number_text(text: str) -> tuple[str, bool]:
 
 
 def _print_number(call: Call, text: str) -> str:
-    if (found := _NUMBER.fullmatch(text or "9")) is None:
+    if not text:
+        return "CASE WHEN $1 IS NOT NULL THEN '' END"
+    if (found := _NUMBER.fullmatch(text)) is None:
         raise InvalidQueryError(
             f"The format {text!r} is not supported. Use one like 'FM$9,990.00\" net\"', or printf()."
         )
