@@ -202,6 +202,14 @@ def _cast_elements(call: Call) -> str | None:
     return _map_elements(call, f"again({{0}}::{found[1]}{found[2]})") if found and is_needed else None
 
 
+def _cast_subarrays(call: Call) -> str | None:
+    """Keep the dimensions of a nested array in a cast such as `::text[]`, where DuckDB would make each row a text."""
+    cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
+    if cast.count("[") >= call.types[0].count("["):
+        return None
+    return _map_elements(call, f"again({cast.replace('NULL', '{0}', 1)})")
+
+
 def _print_elements(call: Call) -> str:
     return _map_elements(call, "CASE WHEN _element IS NOT NULL THEN again(concat({0})) END")
 
@@ -351,6 +359,7 @@ _ARRAY_RULES: Final[tuple[Rule, ...]] = (
         reject("An array of arrays is not supported here. Use list_extract(), list_slice() or flatten().")),
     Rule("unnest cardinality", r"\S+\]\[\]", lambda call: f"again({call.name}(flatten($1)))"),
     Rule("::LIST", r"\w+\[\]", _cast_elements),
+    Rule("::LIST", r"\w+(\[\]){2,}", _cast_subarrays),
     Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+",
         lambda call: None if get_integer(call.operands[1]) else "($1)[greatest($2, 0)]"),
     Rule("ARRAY_SLICE", rf"{_ARRAY} \S+ \S+", _slice_array),

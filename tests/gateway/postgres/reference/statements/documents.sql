@@ -30,3 +30,7 @@ SELECT (regexp_match(s, '(' || '(\w+), (\w+)' || ')'))[3], substring(s FROM conc
 SELECT 'trigger'::regtype::text, ARRAY[23, NULL, 25]::regtype[]::text[], '{int4,text}'::regtype[]::oid[], '{pg_class}'::regclass[]::text[]
 SELECT proname, array_to_string(coalesce(proallargtypes::regtype[], proargtypes::regtype[])::text[], ',') FROM pg_proc WHERE prorettype::regtype != 'trigger'::regtype AND proname IN ('textin', 'numeric_in') ORDER BY 1
 SELECT j::jsonb @> '{"a": {"0": 1}}', j::jsonb @> '{"a": [1]}', j::jsonb @> '{"a": 1}', j::jsonb @> '{"a": "\u00e9"}', j::jsonb @> '{"a": 9007199254740993}', j::jsonb @> '{"$1": 1}' FROM (VALUES (1, '{"a": [1]}'), (2, '{"a": {"0": 1e0}}'), (3, '{"a": 1, "$1": 1}'), (4, '[{"a": 1}]'), (5, '{"a": "é"}'), (6, '{"a": 9007199254740992}'), (7, '{"a": 9007199254740993}'), (8, '{}'), (9, '{"a": "1"}')) v(nr, j) ORDER BY nr
+SELECT tag LIKE ANY (ARRAY[['a'], ['b']]), tag NOT ILIKE ALL (ARRAY[[['b', NULL]], [['c', 'd']]]), tag LIKE ANY (ARRAY[[tag], [s]]::text[]) FROM t ORDER BY id
+SELECT tag LIKE ANY ('{{a},{b}}') FROM t ORDER BY id -- rejected
+SELECT ARRAY[[id], [n]]::text[]::text, ARRAY[[[id, 2]]]::int[]::text, ARRAY[[id]]::text[][]::text FROM t ORDER BY id
+SELECT doc::jsonb ?| ARRAY[['x'], ['b']], doc::jsonb ?& ARRAY[['a'], ['l']] FROM t ORDER BY id
