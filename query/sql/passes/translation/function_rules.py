@@ -180,6 +180,12 @@ def _interpolate_intervals(call: Call) -> Json | None:
     return call.fill(template, call.operands[0], make_call("list", *keys) | clauses)
 
 
+def _subtract_time_text(call: Call) -> str | None:
+    """Read text such as '12:30' as a time, where DuckDB would subtract an interval. '1 hour' can only be one."""
+    is_time = re.fullmatch(r" *([01]?\d|2[0-3]|24(?=[:.0]+ *$)):[\d:.]+ *", call.read_text(call.operands[1]) or "")
+    return "again($1 - again($2::TIME))" if is_time else None
+
+
 def _cast_text_to_time(call: Call) -> str:
     kind = call.name.removeprefix("::")
     cast = convert_text(kind, "$0" if kind in {"DATE", "INTERVAL"} else _ROUNDED)
@@ -343,6 +349,7 @@ _TIME_RULES: Final[tuple[Rule, ...]] = (
         '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"""),
     Rule("-", "(DATE|TIMESTAMP|TIMESTAMPTZ) UNKNOWN",
         lambda call: f"again($1 - again($2::{call.types[0]}))" if call.read_text(call.operands[1]) else None),
+    Rule("-", "TIME UNKNOWN", _subtract_time_text),
     Rule("make_interval", None, _make_interval, BOTH),
     Rule("-", "TIME TIME", "to_microseconds(date_diff('microsecond', $2, $1))", BOTH),
     Rule("date_trunc", r"\S+ DATE", "again(date_trunc($1, $2::TIMESTAMPTZ))"),

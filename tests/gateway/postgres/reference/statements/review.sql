@@ -84,3 +84,5 @@ SELECT regexp_replace('aabab', '^a*(ab){0,2}', '') -- rejected
 SELECT regexp_replace(s, '(^|\s)(l|w|k)(\w|$)+', '-', 'gi'), substring(s FROM '\d+(?:\.\d+)?(?:%|$)'), regexp_replace(s, '(l|o)*', '', 'g') FROM t ORDER BY id
 SELECT regexp_match(max(s), '(?i)(é|t)+ (à|a)'), regexp_split_to_array((SELECT 'a, b;c'), '(,|;)( )*'), substring('xab' FROM '(?:a|^[a]b)+') FROM t
 SELECT count(*) FROM t WHERE tag = 'a'::name
+SELECT _ts::time - '12:30', _ts::time - '1230', _ts::time - '24:00', _ts::time - '9:05:01.5' FROM t ORDER BY id
+SELECT to_char(n, ''), to_char(x, ''), to_char(n, NULL) FROM t ORDER BY id
