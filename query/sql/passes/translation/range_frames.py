@@ -38,6 +38,11 @@ from .rules import Call, Rewriter, copy_repeats
 _OFFSET_KINDS: Final = frozenset(("EXPR_PRECEDING_RANGE", "EXPR_FOLLOWING_RANGE"))
 _KEY_TYPE_MARK: Final = "timestamp_key_type"
 _INNER_CLAUSES: Final = ("from_table", "where_clause", "group_expressions", "group_sets", "having", "sample")
+_UNSPLIT_CAUSE: Final = "a RANGE frame of days or months may have other rows than in PostgreSQL"
+_UNSPLIT_MESSAGE: Final = (
+    "Near a change of clocks or the end of a month, this RANGE frame may have other rows than in PostgreSQL. Compute the"
+    " window function in a subquery of its own, and name its columns instead of using a star or COLUMNS."
+)
 _CONDITIONAL_TYPES: Final = frozenset(("CASE_EXPR", "OPERATOR_COALESCE", "CONJUNCTION_AND", "CONJUNCTION_OR"))
 _COMPOUND_CLASSES: Final = frozenset(("BETWEEN", "CASE", "CAST", "COMPARISON", "CONJUNCTION", "FUNCTION", "OPERATOR"))
 
@@ -78,7 +83,10 @@ def advance_range_frames(draft: Draft) -> bool:
     is_changed = False
     for query in draft.binding.queries:
         windows = [one for one in query.expressions if _KEY_TYPE_MARK in one and _list_calendar_ends(one, draft)]
-        if not windows or not _can_split(query, draft):
+        if not windows:
+            continue
+        if not _can_split(query, draft):
+            draft.warn("", "", _UNSPLIT_CAUSE, _UNSPLIT_MESSAGE)
             continue
         splitter = _SelectSplitter(query.node, draft)
         for window in windows:

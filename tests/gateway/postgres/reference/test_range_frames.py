@@ -32,3 +32,13 @@ def test_a_frame_of_days_gives_the_result_of_a_frame_of_hours_with_the_same_rows
     ranges = [f"RANGE interval '{offset}' PRECEDING" for offset in ("2 days", "48 hours")]
     by_days, by_hours = (statement.format(frame=f"ORDER BY _ts {one}", range=one) for one in ranges)
     assert node.execute(by_days).fetchall() == node.execute(by_hours).fetchall()
+
+
+def test_a_frame_that_cannot_be_split_is_reported(node):
+    window = "count(*) OVER (ORDER BY _ts RANGE interval '1 day' PRECEDING)"
+    notices = []
+    node.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+    node.execute(f"SELECT c, abs(COLUMNS('id')) FROM (SELECT id, {window} AS c FROM t)")
+    assert notices == []
+    node.execute(f"SELECT {window}, abs(COLUMNS('id')) FROM (SELECT id, _ts FROM t)")
+    assert ["RANGE frame" in notice for notice in notices] == [True]
