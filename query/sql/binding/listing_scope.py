@@ -81,6 +81,8 @@ class NamePattern(NamedTuple):
 class ListingScope:
     names: set[NamePattern] = field(default_factory=set[NamePattern])
     oids: set[int] = field(default_factory=set[int])
+    needs_rows: bool = False
+    """Whether a lookup fails for an unknown relation. DuckDB does not evaluate the filters of an empty listing."""
 
 
 @dataclass(slots=True)
@@ -125,6 +127,7 @@ class _ScopeFinder:
         self._tables = {fold_name(name): table.removeprefix(MARK) for name, table in tables.items()}
         self._empty_tables = empty_tables
         self._inputs = inputs
+        self._parameters = {fold_name(name): value for name, value in inputs.parameters.items()}
 
     def visit(self, value: object, select: _Select | None, depth: int) -> None:
         if depth > _DEPTH_MAX:
@@ -260,6 +263,7 @@ class _ScopeFinder:
         position, arguments = RELATION_ARGUMENTS.get(get_function(call)), get_arguments(call)
         if position is None or not is_plain_call(call) or not -len(arguments) <= position < len(arguments):
             return False
+        self.scope.needs_rows |= get_function(call) == "postgres_regclass"
         constants = self._read_constants(arguments[position], _TEXT_TYPES | _INTEGER_TYPES)
         if constants is None:
             argument = _strip_casts(arguments[position], _INTEGER_TYPES)
@@ -282,7 +286,7 @@ class _ScopeFinder:
             constant = _strip_casts(item, kept_types)
             kind, text = self._inputs.read_literal(constant)
             if constant.get("class") == "PARAMETER":
-                value = self._inputs.parameters.get(get_text(constant, "identifier"))
+                value = self._parameters.get(fold_name(get_text(constant, "identifier")))
                 values += cast("list[object]", value) if isinstance(value, list) else [value]
             elif kind == "STRING" or (kind == "INTEGER" and _DIGITS.fullmatch(text)):
                 values.append(text if kind == "STRING" else int(text))

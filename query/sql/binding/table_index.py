@@ -2,6 +2,7 @@
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
@@ -38,7 +39,14 @@ class TableIndex:
         tables = [table for pattern in scope.names for table in _match_names(self._names, pattern)]
         pending = [table.removesuffix(suffix) for table in tables for suffix in _SUFFIXES]
         pending += [name for oid in scope.oids for name in self._groups.get(oid - FIRST_OID, ())]
+        found = self._select_readable(pending, requester)
+        if found or not scope.needs_rows:
+            return found
+        readable = (topic.name for topic in self._node.topics.all() if self._may_read(requester, topic.name))
+        return self._select_readable([*islice(readable, 1)], requester)
 
+    def _select_readable(self, pending: list[str], requester: Requester | None) -> dict[str, Topic]:
+        """Return the readable ones among some topics, their groups and the topics that their views read."""
         definitions = self._node.materialized.list_definitions()
         found: dict[str, Topic] = {}
         while pending:
@@ -50,12 +58,10 @@ class TableIndex:
             if name in definitions:
                 pending += definitions[name].topics
 
-        may = self._node.access.is_allowed
-        return {
-            name: found[name]
-            for name in sorted(found)
-            if requester is None or may(requester, Operation.READ, ResourceType.TOPIC, name)
-        }
+        return {name: found[name] for name in sorted(found) if self._may_read(requester, name)}
+
+    def _may_read(self, requester: Requester | None, name: str) -> bool:
+        return requester is None or self._node.access.is_allowed(requester, Operation.READ, ResourceType.TOPIC, name)
 
     def _refresh(self) -> None:
         if self._change_count == self._node.topics.change_count:

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from uuid import UUID
 
 import psycopg
+import pytest
 import sqlalchemy
 
 from query.sql.binding.listing_scope import LISTING_KEYS, RELATION_ARGUMENTS, ListingScope, NamePattern
@@ -70,6 +71,20 @@ async def test_a_statement_has_the_same_result_as_with_the_whole_catalog(tmp_pat
         for text in (*BOUNDED, *UNBOUNDED):
             assert await run(text, record_scope) == await run(text, lambda *_: None), text
             assert (scopes[-1] is not None) == (text in BOUNDED), text
+
+
+async def test_an_unknown_relation_is_an_error_although_the_scope_has_no_topic(tmp_path):
+    async with run_server(tmp_path) as (_, connection):
+        for name in ("unknown", "payroll"):
+            with pytest.raises(psycopg.Error, match="does not exist"):
+                await connection.execute(f"SELECT attname FROM pg_attribute WHERE attrelid = '{name}'::regclass")
+
+
+async def test_the_name_of_a_parameter_matches_in_any_case(tmp_path):
+    async with run_server(tmp_path) as (server, _):
+        text = "SELECT table_name FROM information_schema.tables WHERE table_name = $Name"
+        found = await server.sql.query(text, {"name": "t"}, None)
+        assert [row async for batch in found.batches for row in batch.to_pylist()] == [{"table_name": "t"}]
 
 
 def test_only_the_known_tables_and_macros_depend_on_the_topics():
