@@ -7,6 +7,7 @@ import numpy as np
 
 from ..decoding.change_marks import NO_VERSION
 from ..limits.nonblocking import reserve_memory
+from ..model.events import TimeRange
 from .key_index import sort_places
 from .key_scan import Rows, concat_rows
 
@@ -25,6 +26,10 @@ class Place(NamedTuple):
 class VersionUse(NamedTuple):
     row_count: int
     newest: Place
+    first_ms: int
+
+    def overlaps(self, span: TimeRange) -> bool:
+        return self.first_ms < span.end_ms and self.newest.time_ms >= span.first_ms
 
 
 @dataclass(slots=True)
@@ -54,21 +59,26 @@ class ChangeSummary:
     def _add_versions(self, rows: Rows, positions: np.ndarray[tuple[int], np.dtype[np.intp]]) -> None:
         if not len(positions):
             return
-        # Versions rarely alternate, so only the last record of each run is examined.
+        # Versions rarely alternate, so only the ends of each run are examined.
         versions = rows["version"].take(positions)
         run_ends = np.flatnonzero(np.append(versions[1:] != versions[:-1], True))
         run_lengths = np.diff(run_ends, prepend=-1)[::-1]
         run_ends = run_ends[::-1]
+        run_times = rows["place"]["time_ms"][positions[run_ends - run_lengths + 1]]
         hashes, firsts, numbers = np.unique(versions[run_ends], return_index=True, return_inverse=True)
         counts = np.bincount(numbers, run_lengths)
+        first_times = run_times[firsts]
+        np.minimum.at(first_times, numbers, run_times)
         for at in firsts.argsort()[:VERSIONS_MAX].tolist():
             time_ms, partition, offset = rows["place"][positions[run_ends[firsts[at]]]].item()
-            self.add_version(int(hashes[at]), VersionUse(int(counts[at]), Place(time_ms, offset, partition)))
+            use = VersionUse(int(counts[at]), Place(time_ms, offset, partition), int(first_times[at]))
+            self.add_version(int(hashes[at]), use)
         if len(self.versions) > VERSIONS_MAX:
             self.versions = dict(sorted(self.versions.items(), key=lambda item: item[1].newest)[-VERSIONS_MAX:])
 
     def add_version(self, version: int, use: VersionUse) -> None:
         known = self.versions.get(version)
         if known is not None:
-            use = VersionUse(known.row_count + use.row_count, max(known.newest, use.newest))
+            first_ms = min(known.first_ms, use.first_ms)
+            use = VersionUse(known.row_count + use.row_count, max(known.newest, use.newest), first_ms)
         self.versions[version] = use

@@ -8,18 +8,22 @@ last one is exact. A collision only adds a key. Only the pieces with such a reco
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false, reportUnknownVariableType=false
 
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
 
+from ..decoding.change_marks import mark_changes
+from ..decoding.record_parts import EncodedRecords
+from ..decoding.registry_framing import SCHEMA_ID_HEADERS
 from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.block_merge import take_rows
 from ..model.blocks import Block, BoolArray, Column
 from ..model.dictionaries import encode_spans, make_table
 from ..model.events import ALL_TIME
+from ..model.field_paths import RecordPart
 from ..model.sources import Source
 from ..packs.time_scan import PackSource
 from ..records.picker import Part
@@ -28,6 +32,7 @@ from ..runs.predicate_pushdown import KEY, Conditions
 from .key_scan import KEY_SCHEMAS_MAX, KeyFacts, KeyScan
 from .planner import ScanPlan
 from .prefix_cache import PrefixCache
+from .version_samples import SAMPLE_ENTRY_BYTES, SampledPiece, find_version_keys, sample_versions
 
 FILTER_BITS: Final = 20
 FACTS_BYTES: Final = 512
@@ -44,11 +49,15 @@ class Probe(NamedTuple):
 
 
 class _PieceKeys(NamedTuple):
-    """The fingerprints of a piece's keys in event order, the facts about these keys, and the first of them."""
+    """The fingerprints of a piece's keys in event order, the facts about these keys, and the first of them.
+
+    `versions` has the schema versions of the records at some positions.
+    """
 
     fingerprints: Fingerprints
     facts: KeyFacts
     sample: bytes | None
+    versions: Mapping[int, int]
 
 
 class _FingerprintSet:
@@ -95,6 +104,7 @@ class ProbeScan(KeyScan):
         self.topic_facts: Final = KeyFacts()
         values = _FingerprintSet([probe.fingerprints])
         selected: list[Fingerprints] = []
+        pieces: list[SampledPiece] = []
         for source in cast("Sequence[PackSource]", plan.sources):
             for row, _, _ in source.list_pieces(ALL_TIME):
                 before_long_work()
@@ -102,7 +112,8 @@ class ProbeScan(KeyScan):
                 _add_facts(self.topic_facts, keys)
                 probed = keys.fingerprints if probe.column == KEY else self._load_values(source, row, probe.column)
                 selected.append(keys.fingerprints[values.contains(probed)])
-        self._keys = _FingerprintSet(selected)
+                pieces.append(SampledPiece(keys.fingerprints, keys.versions))
+        self._keys = _FingerprintSet([*selected, find_version_keys(pieces)])
 
     def _read_keys(self, stored: Source, after: Sequence[int], conditions: Conditions) -> Iterator[Block]:
         del after, conditions
@@ -123,15 +134,22 @@ class ProbeScan(KeyScan):
             return cached
 
         block, read_parts = source.read_piece(row, None)
-        keys = read_parts(block.offsets, [Part.KEY])[0].to_list() if len(block) else []
+        keys: Sequence[bytes | None] = []
+        versions: dict[int, int] = {}
+        if len(block):
+            key_spans, values, headers = read_parts(block.offsets, [Part.KEY, Part.VALUE, Part.HEADERS])
+            keys = key_spans.to_list()
+            schema_ids = EncodedRecords([values], None, [headers]).find_header(SCHEMA_ID_HEADERS[RecordPart.VALUE])
+            versions = sample_versions(mark_changes(values, schema_ids))
         present = [key for key in keys if key is not None]
         facts = KeyFacts(len(keys), len(keys) - len(present))
         if facts.keyless_count:
             facts.keyless_at = source.partition, int(block.offsets[[key is None for key in keys]].max())
         if present:
             facts.compare_keys(present)
-        found = _PieceKeys(_hash_bytes(keys), facts, present[0] if present else None)
-        self._cache.put(name, found, found.fingerprints.nbytes + FACTS_BYTES + 3 * len(found.sample or b""))
+        found = _PieceKeys(_hash_bytes(keys), facts, present[0] if present else None, versions)
+        samples_bytes = 3 * len(found.sample or b"") + SAMPLE_ENTRY_BYTES * len(versions)
+        self._cache.put(name, found, found.fingerprints.nbytes + FACTS_BYTES + samples_bytes)
         return found
 
     def _load_values(self, source: PackSource, row: int, column: str) -> Fingerprints:

@@ -66,6 +66,8 @@ def may_change_result(binding: Binding, source: Source, columns: RowColumns) -> 
         if not pending:
             return False
         row = _NullRow(binding, *pending.pop())
+        if any(map(row.displaces_partner, row.query.joins)):
+            return True
         if row.vanishes() or row.is_handled():
             continue
         if not row.is_passed_on():
@@ -131,6 +133,15 @@ class _NullRow:
         self._source = source
         self._nulls, self._markers = columns
         self._aggregates = [node for node in self.query.expressions if is_aggregate(node)]
+
+    def displaces_partner(self, join: Join) -> bool:
+        """Return whether a join may pair the row instead of another, which no later filter brings back."""
+        method = join.node.get("ref_type")
+        if method == "POSITIONAL":
+            return self._source in join.left or self._source in join.right
+        if method != "ASOF" or self._source not in join.right:
+            return False
+        return not self._is_rejected_by(join) and not self._uses_marker(get_node(join.node, "condition"))
 
     def vanishes(self) -> bool:
         node = self.query.node

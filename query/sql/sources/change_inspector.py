@@ -56,6 +56,8 @@ NEWEST_RECORDS: Final = 100
 """This many of the topic's records are searched for a column that none of the chosen ones has."""
 EVENT_ROOTS: Final[Sequence[tuple[Step, ...]]] = ((ENVELOPE_PAYLOAD,), ())
 """The paths of a change event in a record, with Connect's envelope and without."""
+_ROW_ROOTS: Final[Sequence[tuple[Step, ...]]] = (*((*root, AFTER) for root in EVENT_ROOTS), *EVENT_ROOTS)
+"""The possible paths of the row in a record whose schema is not known."""
 _COLUMN_BYTES: Final = 300
 """The approximate memory of a column in a cached version."""
 _CONFIRMED_RECORDS: Final = 16_384
@@ -139,7 +141,7 @@ class ChangeInspector:
             return None
 
         chosen = self._summary.versions
-        affected = [key for key in changes if key in chosen and chosen[key].newest.time_ms >= span.first_ms]
+        affected = [key for key in changes if key in chosen and chosen[key].overlaps(span)]
         explained = (affected or [*changes])[-1]
         rows = None
         if affected:
@@ -190,7 +192,7 @@ class ChangeInspector:
                 if key == NO_VERSION:
                     continue
                 place = Place(int(times[row]), int(offsets[row]), int(partitions[row]))
-                self._uses.add_version(key, VersionUse(0, place))
+                self._uses.add_version(key, VersionUse(0, place, place.time_ms))
                 if key not in self._parsed:
                     self._parsed[key], _ = self._parse(batch.slice(row, 1))
 
@@ -219,17 +221,27 @@ class ChangeInspector:
     # Hints
 
     def find_placeholders(self, field: Field, span: TimeRange) -> AffectedRows | None:
-        """Find the rows in which a field is or contains Debezium's placeholder."""
+        """Find the rows in which a field is, contains or is part of Debezium's placeholder."""
         rows = self._select_hinted(PLACEHOLDER_HINT, span)
         if field.path.part is not RecordPart.VALUE or not len(rows):
             return None
-        whole = Field(AttributeType.JSON, field.path, binding=field.binding)
+        fields = {"field": Field(AttributeType.JSON, field.path, binding=field.binding)}
+        # The placeholder replaces a whole map or array, whose members do not show it.
+        column_path = self._find_column_path(field.path)
+        if column_path != field.path:
+            fields["column"] = Field(AttributeType.JSON, column_path)
 
         def has_placeholder(columns: Mapping[str, Column]) -> BoolArray:
-            texts = column_to_spans(to_arrow_array(columns["field"]))
-            return np.any([texts.find_text(text.encode()) for text in JSON_PLACEHOLDERS], axis=0)
+            decoded = [column_to_spans(to_arrow_array(columns[name])) for name in fields]
+            return np.any([texts.find_text(text.encode()) for texts in decoded for text in JSON_PLACEHOLDERS], axis=0)
 
-        return _count_rows(self._confirm(rows, ("placeholder", whole), {"field": whole}, has_placeholder))
+        return _count_rows(self._confirm(rows, ("placeholder", *fields.values()), fields, has_placeholder))
+
+    def _find_column_path(self, path: FieldPath) -> FieldPath:
+        """Return the path of the source table's column that a path leads into, or else the path itself."""
+        roots = [version.root for version in self.list_versions().values()] or _ROW_ROOTS
+        depths = [len(root) for root in roots if path.steps[: len(root)] == root]
+        return FieldPath(path.steps[: max(depths) + 1]) if depths else path
 
     def find_deletion_events(self, span: TimeRange) -> AffectedRows | None:
         """Find the rows that are Debezium's events for a deletion, and whose tombstone is overdue."""

@@ -12,9 +12,11 @@ from query.sql.sources.change_inspector import TOMBSTONE_WAIT_MS
 from sharding.api.topics import NewTopic
 from store.model.events import Record
 from store.model.schema import Schema
+from store.model.timestamps import format_timestamp_ms
+from store.query.prefix_cache import PrefixCache
 from tests.support.debezium_table import FORMS, PLACEHOLDER, DebeziumTable, SourceColumn
 from tests.support.partitions import append_with_retry
-from tests.support.view_node import view_node
+from tests.support.view_node import START_MS, view_node
 
 pytestmark = pytest.mark.virtual_time
 
@@ -130,6 +132,8 @@ UNCHANGED_BY_DELETIONS = (
     "SELECT count(*) FROM range(10) r(n) WHERE n IN (SELECT @id FROM LATEST)",
     "SELECT count(*) FROM range(10) r(n) WHERE EXISTS (SELECT 1 FROM LATEST WHERE @id = n)",
     "SELECT n, o.@amount FROM range(10) r(n) LEFT JOIN LATEST o ON o._key = n::VARCHAR ORDER BY n",
+    "SELECT sum(o.@amount) FROM range(10) r(n) ASOF JOIN LATEST o ON n >= o.@id",
+    "SELECT count(*) FROM range(10) r(n) ASOF JOIN LATEST o ON n::VARCHAR >= o._key::VARCHAR AND o.@op <> 'd'",
 )
 CHANGED_BY_DELETIONS = (
     "SELECT count(*) FROM LATEST",
@@ -148,6 +152,8 @@ CHANGED_BY_DELETIONS = (
     "SELECT count(o._key) FROM range(10) r(n) LEFT JOIN LATEST o ON o._key = n::VARCHAR",
     "SELECT sum(n) FROM (SELECT @amount AS n FROM LATEST ORDER BY n NULLS FIRST LIMIT 4)",
     "SELECT max(n) FROM (SELECT @id, row_number() OVER () AS n FROM LATEST)",
+    "SELECT sum(o.@amount) FROM (VALUES ('0')) r(k) ASOF JOIN LATEST o ON k <= o._key::VARCHAR",
+    "SELECT sum(n * a) FROM range(10) r(n) POSITIONAL JOIN (SELECT @amount AS a FROM LATEST ORDER BY _key)",
 )
 
 
@@ -343,6 +349,59 @@ async def test_a_placeholder_affects_the_results_that_read_it_even_through_a_fil
             assert await capture.read("SELECT @status FROM LATEST WHERE _key = '2'") == [("placed",)]
             await capture.table.send("u", [{"id": 1, "amount": 20, "status": "placed"}])
             assert await capture.read("SELECT count(*) FROM LATEST WHERE @status = 'placed'") == [(10,)]
+
+
+async def test_a_placeholder_for_a_map_or_an_array_affects_their_members(tmp_path):
+    columns = [SourceColumn("labels", "map"), SourceColumn("sizes", "array"), AMOUNT]
+    async with view_node(tmp_path) as one:
+        for form in ("json", "flat json"):
+            table = DebeziumTable(one.time, form.replace(" ", "_"), form, columns)
+            schema = Schema.of({"size": f"long from {table.root}sizes[0]"})
+            await one.node.topic_admin.create_topic(NewTopic(name=table.topic, partitions=1, schema=schema))
+            capture, row = Capture(one, table), {"id": 1, "labels": {"color": "red"}, "sizes": [1], "amount": 10}
+            await table.send("r", [row, row | {"id": 2}])
+            await table.send("u", [row | {"labels": {PLACEHOLDER: PLACEHOLDER}}])
+            assert "REPLICA IDENTITY FULL" in await capture.fail("SELECT count(@labels.color) FROM LATEST")
+            assert await capture.read("SELECT sum(size), sum(@amount) FROM LATEST") == [(2, 20)]
+            await table.send("u", [row | {"sizes": [*PLACEHOLDER.encode()]}])
+            assert "REPLICA IDENTITY FULL" in await capture.fail("SELECT sum(size) FROM LATEST")
+            assert await capture.read("SELECT count(@labels.color) FROM LATEST") == [(2,)]
+
+
+async def test_a_time_range_that_ends_before_a_renaming_is_not_affected(tmp_path):
+    async with capture_tables(tmp_path, [("json", "stream"), ("avro", "plain")]) as captures:
+        for capture in captures:
+            capture.table.columns[1] = TOTAL
+            await capture.table.send("u", [{"id": 1, "total": 10}])
+            renamed_ms = capture.one.node.now_ms()
+            await capture.table.send("u", [{"id": 2, "total": 10}])
+            text = "SELECT sum(@amount) FROM LATEST WHERE _ts < TIMESTAMPTZ '{}'"
+            assert await capture.read(text.format(format_timestamp_ms(renamed_ms))) == [(80,)]
+            await capture.fail(text.format(format_timestamp_ms(renamed_ms + 1)))
+
+
+async def test_a_lookup_by_probe_reports_the_rows_that_lack_its_column(tmp_path, monkeypatch):
+    monkeypatch.setattr(PrefixCache, "joined_keys_max", 0)
+    async with view_node(tmp_path) as one:
+        table = DebeziumTable(one.time, "orders", "flat json", [SourceColumn("code")])
+        schema = Schema.of({"number": "long from payload.number"})
+        configs = {"cleanup.policy": "compact", "view.enabled": "false"}
+        await one.node.topic_admin.create_topic(NewTopic(name="orders", partitions=2, configs=configs, schema=schema))
+        await table.send("r", [{"id": n, "code": n} for n in range(10)])
+        table.columns[1] = SourceColumn("number")
+        await table.send("u", [{"id": n, "number": n} for n in range(10) if n != 2])
+        await one.define(table.format("SELECT t._ts, t.n, o.number FROM t LEFT JOIN LATEST o ON o.number = t.n"))
+        await one.write((100, {"n": 1}), (200, {"n": 2}))
+        await one.close_before(1_000)
+        await one.catch_up()
+        await Capture(one, table).fail("SELECT n, number FROM v")
+
+        await table.send("u", [{"id": 2, "number": 2}])
+        await one.write((1_200, {"n": 2}))
+        await one.close_before(2_000)
+        await one.catch_up()
+        later = f"SELECT number FROM v WHERE _ts >= TIMESTAMPTZ '{format_timestamp_ms(START_MS + 1_000)}'"
+        assert await Capture(one, table).read(later) == [(2,)]
 
 
 async def test_a_lookup_omits_deleted_rows_and_reports_placeholders(tmp_path):
