@@ -40,8 +40,8 @@ _KEY_TYPE_MARK: Final = "timestamp_key_type"
 _INNER_CLAUSES: Final = ("from_table", "where_clause", "group_expressions", "group_sets", "having", "sample")
 _UNSPLIT_CAUSE: Final = "a RANGE frame of days or months may have other rows than in PostgreSQL"
 _UNSPLIT_MESSAGE: Final = (
-    "Near a change of clocks or the end of a month, this RANGE frame may have other rows than in PostgreSQL. Compute the"
-    " window function in a subquery of its own, and name its columns instead of using a star or COLUMNS."
+    "Near a change of clocks or the end of a month, this RANGE frame may have other rows than in PostgreSQL. Compute"
+    " the window function in a subquery of its own, and name its columns instead of using a star or COLUMNS."
 )
 _CONDITIONAL_TYPES: Final = frozenset(("CASE_EXPR", "OPERATOR_COALESCE", "CONJUNCTION_AND", "CONJUNCTION_OR"))
 _COMPOUND_CLASSES: Final = frozenset(("BETWEEN", "CASE", "CAST", "COMPARISON", "CONJUNCTION", "FUNCTION", "OPERATOR"))
