@@ -17,9 +17,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ..encoding.varints import encode_varint
-from ..model.blocks import BoolArray
+from ..model.blocks import BoolArray, Int64Array
 from ..model.byte_spans import Spans
-from .registry_framing import group_by_frame, take_spans
+from .registry_framing import find_registry_rows, group_by_frame, take_spans
 
 PLACEHOLDER: Final = "__debezium_unavailable_value"
 """Debezium sends this instead of a large value that an update has left unchanged."""
@@ -29,14 +29,15 @@ NO_VERSION: Final = 0
 CONNECTOR_HEADER: Final = "__debezium.context.connectorName"
 
 _PLACEHOLDER_BYTES: Final = PLACEHOLDER.encode()
-JSON_PLACEHOLDERS: Final = (
-    PLACEHOLDER,
+_ENCODED_PLACEHOLDERS: Final = (
     b64encode(_PLACEHOLDER_BYTES).decode().rstrip("="),
     _PLACEHOLDER_BYTES.hex(),
     ",".join(map(str, _PLACEHOLDER_BYTES)),
     str(UUID(bytes=md5(_PLACEHOLDER_BYTES, usedforsecurity=False).digest(), version=3)),
 )
-"""The placeholder in JSON: as text, as bytes in two encodings, in an array of integers and in an array of UUIDs."""
+"""The placeholder in JSON: as bytes in two encodings, in an array of integers and in an array of UUIDs."""
+WHOLE_PLACEHOLDERS: Final = (f'"{PLACEHOLDER}"', rf"{{\"{PLACEHOLDER}\":", *_ENCODED_PLACEHOLDERS)
+"""These match no text that merely mentions the placeholder. The second is an `hstore` that is sent as JSON text."""
 _AVRO_PLACEHOLDERS: Final = tuple(
     union_index.join(map(encode_varint, _PLACEHOLDER_BYTES)) for union_index in (b"", b"\2")
 )
@@ -47,7 +48,7 @@ _BINARY_DELETIONS: Final = (b"\2d", b"\1d")
 
 
 class ChangeMarks(NamedTuple):
-    """The marks of some values. A version is a hash of the schema that a value contains or names."""
+    """The marks of some values. A version stands for the schema that a value contains or names."""
 
     is_deleted: BoolArray
     """Whether the value is null, Connect's envelope with a null payload, or Debezium's `null` without an envelope."""
@@ -74,19 +75,44 @@ def mark_changes(
         is_json_null = (values.ends - values.starts == len(_NULL)) & values.find_text(bytes(_NULL))
         marks.is_deleted[is_json_null & (connector_headers.starts >= 0)] = True
     payloads = _mark_envelopes(values, marks)
-    for text in JSON_PLACEHOLDERS:
+    for text in (PLACEHOLDER, *_ENCODED_PLACEHOLDERS):
         marks.hints[payloads.find_text(text.encode())] |= PLACEHOLDER_HINT
     for text in _JSON_DELETIONS:
         marks.hints[payloads.find_text(text)] |= DELETION_EVENT_HINT
 
-    for frame, rows in group_by_frame(values, schema_id_headers, np.arange(count)).items():
-        marks.versions[rows] = _hash_version(str(frame.schema_id).encode())
-        framed = take_spans(values, rows)
-        for text in _AVRO_PLACEHOLDERS:
-            marks.hints[rows[framed.find_text(text)]] |= PLACEHOLDER_HINT
-        for text in _BINARY_DELETIONS:
-            marks.hints[rows[framed.find_text(text)]] |= DELETION_EVENT_HINT
+    rows = _mark_frames(values, schema_id_headers, marks)
+    framed = take_spans(values, rows)
+    for text in _AVRO_PLACEHOLDERS:
+        marks.hints[rows[framed.find_text(text)]] |= PLACEHOLDER_HINT
+    for text in _BINARY_DELETIONS:
+        marks.hints[rows[framed.find_text(text)]] |= DELETION_EVENT_HINT
     return marks
+
+
+def _mark_frames(values: Spans, schema_id_headers: Spans | None, marks: ChangeMarks) -> Int64Array:
+    """Mark the versions of the values that name a registry schema, and return their rows.
+
+    Each binary value that starts with a zero byte may seem to name another schema, so prefixes are not grouped.
+    """
+    is_framed = np.zeros(len(values.starts), np.bool_)
+    prefixed = find_registry_rows(values)
+    if prefixed is not None:
+        is_framed[prefixed.rows] = True
+        marks.versions[prefixed.rows] = _number_versions(prefixed.schema_ids)
+    if schema_id_headers is not None:
+        rows = np.flatnonzero(schema_id_headers.starts >= 0)
+        for frame, same in group_by_frame(values, schema_id_headers, rows).items():
+            is_framed[same] = True
+            if isinstance(frame.schema_id, str):
+                marks.versions[same] = _hash_version(frame.schema_id.encode())
+            else:
+                marks.versions[same] = _number_versions(np.array([frame.schema_id]))
+    return np.flatnonzero(is_framed)
+
+
+def _number_versions(schema_ids: Int64Array) -> NDArray[np.uint32]:
+    """Complement the ids, because 0 is a valid id but no version. No registry has negative ids."""
+    return ~schema_ids.astype(np.uint32)
 
 
 def read_envelope_schema(value: bytes) -> bytes | None:

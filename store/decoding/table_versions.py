@@ -33,10 +33,16 @@ class TableVersion(NamedTuple):
     root: tuple[Step, ...]
     columns: Mapping[str, SourceColumn]
     outline: Outline | None = None
+    name: str = ""
+    """The name of a flattened row's schema."""
 
     @property
     def is_change_event(self) -> bool:
         return self.root[-1:] == (AFTER,)
+
+    @property
+    def is_from_debezium(self) -> bool:
+        return self.is_change_event or self.name.endswith(f".{ROW_SUFFIX}")
 
     def name_column(self, field: Field) -> str | None:
         """Return the name of the column that a field reads or is part of, whether or not this version has it."""
@@ -75,7 +81,8 @@ def parse_connect_version(schema_text: bytes) -> TableVersion | None:
         column.field: SourceColumn(f"{column.type} {column.name}", column.optional, column.default is not None)
         for column in row.fields
     }
-    return TableVersion(root, columns) if is_change_event or _is_table(row.name or "", columns) else None
+    version = TableVersion(root, columns, name=row.name or "")
+    return version if version.is_from_debezium or _has_required(columns) else None
 
 
 def parse_avro_version(outline: Outline, schema_text: str = "") -> TableVersion | None:
@@ -84,15 +91,14 @@ def parse_avro_version(outline: Outline, schema_text: str = "") -> TableVersion 
     if members.keys() >= _EVENT_MEMBERS:
         rows = [branch for branch in members[AFTER].list_types() if branch.kind is TypeKind.RECORD]
         return TableVersion((AFTER,), _list_avro_columns(rows[0]), outline) if rows else None
-    columns = _list_avro_columns(outline)
-    is_from_debezium = outline.tag.endswith(f".{ROW_SUFFIX}")
-    is_table = is_from_debezium or (_CONNECT_PROPERTY in schema_text and _is_table(outline.tag, columns))
-    return TableVersion((), columns, outline) if is_table else None
+    version = TableVersion((), _list_avro_columns(outline), outline, outline.tag)
+    is_table = version.is_from_debezium or (_CONNECT_PROPERTY in schema_text and _has_required(version.columns))
+    return version if is_table else None
 
 
-def _is_table(name: str, columns: Mapping[str, SourceColumn]) -> bool:
+def _has_required(columns: Mapping[str, SourceColumn]) -> bool:
     """A connector for documents infers each record's schema, so there an absent field says nothing about the others."""
-    return name.endswith(ROW_SUFFIX) or not all(column.is_optional for column in columns.values())
+    return not all(column.is_optional for column in columns.values())
 
 
 def _list_avro_columns(row: Outline) -> dict[str, SourceColumn]:

@@ -4,7 +4,7 @@ A connector sends no events when a column is added, renamed or dropped, so the l
 its own time. Null is the right value of an absent column only if that was added later, optional and without a default.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -36,6 +36,20 @@ class ColumnChange(NamedTuple):
     renaming: tuple[str, str] | None = None
     is_filled: bool = False
     """Whether these rows may read another value instead of null: an Avro default, or that of another column."""
+
+
+def select_comparable(versions: Mapping[int, TableVersion], field: Field) -> list[Mapping[int, TableVersion]]:
+    """Group the versions by their record type, and omit the types that never have the field.
+
+    Debezium writes one table to a topic, but other connectors may write several types with different fields.
+    """
+    if any(version.is_from_debezium for version in versions.values()):
+        return [versions]
+    families: dict[str, dict[int, TableVersion]] = {}
+    for key, version in versions.items():
+        families.setdefault(version.name, {})[key] = version
+    holders = [family for family in families.values() if any(version.has_field(field) for version in family.values())]
+    return [*holders] or [versions]
 
 
 def find_change(versions: Sequence[TableVersion], position: int, field: Field) -> ColumnChange | None:

@@ -1,9 +1,11 @@
 """Summarizes the change marks (`store.decoding.change_marks`) of the records that `__latest` has chosen."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from ..decoding.change_marks import NO_VERSION
 from ..limits.nonblocking import reserve_memory
@@ -14,9 +16,11 @@ from .key_scan import Rows, concat_rows
 VERSIONS_MAX: Final = 1_000
 """Only the newest versions are kept, because binary values can seem to name any number of schemas."""
 
+_Indexes = NDArray[np.intp]
+
 
 class Place(NamedTuple):
-    """The place of a record. Within a partition, places sort in the order of the log."""
+    """The place of a record. Places sort by time, which need not be the order of the log."""
 
     time_ms: int
     offset: int
@@ -24,9 +28,12 @@ class Place(NamedTuple):
 
 
 class VersionUse(NamedTuple):
+    """`last_places` has the place with the highest offset in each partition."""
+
     row_count: int
     newest: Place
     first_ms: int
+    last_places: Mapping[int, Place]
 
     def overlaps(self, span: TimeRange) -> bool:
         return self.first_ms < span.end_ms and self.newest.time_ms >= span.first_ms
@@ -56,7 +63,7 @@ class ChangeSummary:
                 positions = positions[sort_places(rows["place"].take(positions))]
             self._add_versions(rows, positions)
 
-    def _add_versions(self, rows: Rows, positions: np.ndarray[tuple[int], np.dtype[np.intp]]) -> None:
+    def _add_versions(self, rows: Rows, positions: _Indexes) -> None:
         if not len(positions):
             return
         # Versions rarely alternate, so only the ends of each run are examined.
@@ -69,9 +76,14 @@ class ChangeSummary:
         counts = np.bincount(numbers, run_lengths)
         first_times = run_times[firsts]
         np.minimum.at(first_times, numbers, run_times)
-        for at in firsts.argsort()[:VERSIONS_MAX].tolist():
+        kept = firsts.argsort()[:VERSIONS_MAX]
+        slots = np.full(len(hashes), len(kept))
+        slots[kept] = np.arange(len(kept))
+        row_slots = np.repeat(slots[numbers][::-1], run_lengths[::-1])
+        last_places = _find_last_places(rows["place"], positions, row_slots, len(kept))
+        for at, own_places in zip(kept.tolist(), last_places, strict=True):
             time_ms, partition, offset = rows["place"][positions[run_ends[firsts[at]]]].item()
-            use = VersionUse(int(counts[at]), Place(time_ms, offset, partition), int(first_times[at]))
+            use = VersionUse(int(counts[at]), Place(time_ms, offset, partition), int(first_times[at]), own_places)
             self.add_version(int(hashes[at]), use)
         if len(self.versions) > VERSIONS_MAX:
             self.versions = dict(sorted(self.versions.items(), key=lambda item: item[1].newest)[-VERSIONS_MAX:])
@@ -80,5 +92,53 @@ class ChangeSummary:
         known = self.versions.get(version)
         if known is not None:
             first_ms = min(known.first_ms, use.first_ms)
-            use = VersionUse(known.row_count + use.row_count, max(known.newest, use.newest), first_ms)
+            places = sorted([*known.last_places.values(), *use.last_places.values()], key=lambda place: place.offset)
+            last_places = {place.partition: place for place in places}
+            use = VersionUse(known.row_count + use.row_count, max(known.newest, use.newest), first_ms, last_places)
         self.versions[version] = use
+
+
+def order_versions(uses: Mapping[int, VersionUse]) -> list[int]:
+    """Order versions by their newest rows, unless a partition's log shows that the timestamps mislead.
+
+    A change can have the timestamp of an earlier one, or a source's time that is older than the snapshot.
+    """
+    by_partition: dict[int, list[tuple[int, int, int]]] = {}
+    for version, use in uses.items():
+        for partition, place in use.last_places.items():
+            by_partition.setdefault(partition, []).append((place.offset, place.time_ms, version))
+
+    predecessors = {version: set[int]() for version in uses}
+    for log in by_partition.values():
+        unsurpassed: list[tuple[int, int]] = []
+        for _, time_ms, version in sorted(log):
+            while unsurpassed and unsurpassed[-1][0] < time_ms:
+                unsurpassed.pop()
+            if unsurpassed:
+                predecessors[version].add(unsurpassed[-1][1])
+            unsurpassed.append((time_ms, version))
+
+    pending = dict.fromkeys(sorted(uses, key=lambda version: uses[version].newest))
+    ordered: list[int] = []
+    while pending:
+        ready = (version for version in pending if pending.keys().isdisjoint(predecessors[version]))
+        # Partitions can disagree if the table has returned to an earlier version.
+        ordered.append(next(ready, next(iter(pending))))
+        del pending[ordered[-1]]
+    return ordered
+
+
+def _find_last_places(places: Rows, positions: _Indexes, slots: _Indexes, slot_count: int) -> list[dict[int, Place]]:
+    """Return the last of the `positions` in each partition, for each slot below `slot_count`."""
+    partitions, offsets = places["partition"][positions], places["offset"][positions]
+    partition_count = int(partitions.max()) + 1
+    cells = slots * partition_count + partitions
+    highest = np.full((slot_count + 1) * partition_count, -1, np.int64)
+    np.maximum.at(highest, cells, offsets)
+    is_last = (highest[cells] == offsets) & (slots < slot_count)
+
+    found: list[dict[int, Place]] = [{} for _ in range(slot_count)]
+    for slot, position in zip(slots[is_last].tolist(), positions[is_last].tolist(), strict=True):
+        time_ms, partition, offset = places[position].item()
+        found[slot][partition] = Place(time_ms, offset, partition)
+    return found

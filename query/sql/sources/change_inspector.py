@@ -17,9 +17,9 @@ from sharding.api.streams import StreamSnapshot
 from sharding.errors import SchemaUnavailableError
 from store.decoding.change_marks import (
     DELETION_EVENT_HINT,
-    JSON_PLACEHOLDERS,
     NO_VERSION,
     PLACEHOLDER_HINT,
+    WHOLE_PLACEHOLDERS,
     read_envelope_schema,
 )
 from store.decoding.connect_types import ENVELOPE_PAYLOAD
@@ -27,7 +27,7 @@ from store.decoding.registry_framing import SCHEMA_ID_HEADERS, find_frame
 from store.decoding.schema_cache import SchemaKind
 from store.decoding.table_versions import AFTER, TableVersion, parse_avro_version, parse_connect_version
 from store.encoding.arrow_buffers import from_numpy, to_numpy
-from store.inspection.column_changes import ColumnChange, find_change
+from store.inspection.column_changes import ColumnChange, find_change, select_comparable
 from store.model.block_merge import slice_block
 from store.model.blocks import Block, BoolArray, Column
 from store.model.events import TimeRange
@@ -35,7 +35,7 @@ from store.model.field_paths import FieldPath, RecordPart, Step
 from store.model.fields import AttributeType, Field
 from store.model.queries import EventsQuery, Order
 from store.query.arrow_results import EventsStream
-from store.query.change_summary import ChangeSummary, Place, VersionUse
+from store.query.change_summary import ChangeSummary, Place, VersionUse, order_versions
 from store.query.column_arrays import to_arrow_array
 from store.query.key_scan import Rows, mark_values
 from store.query.latest_records import LatestRecords
@@ -61,6 +61,8 @@ _ROW_ROOTS: Final[Sequence[tuple[Step, ...]]] = (*((*root, AFTER) for root in EV
 _COLUMN_BYTES: Final = 300
 """The approximate memory of a column in a cached version."""
 _CONFIRMED_RECORDS: Final = 16_384
+_MISSING_SCHEMAS_MAX: Final = 8
+"""After this many missing schemas, a topic's values are taken for binary data that only seems to name them."""
 _EVENT_FIELDS: Final = {
     f"{len(root)} {name}": Field(kind, FieldPath((*root, *steps)))
     for root in EVENT_ROOTS
@@ -105,6 +107,8 @@ class ChangeInspector:
         self._parsed: dict[int, TableVersion | None] = {}
         self._uses = ChangeSummary(dict(latest.changes.versions))
         self._has_read_newest = False
+        self._missing_schema_count = 0
+        self._ordered: dict[int, TableVersion] | None = None
 
     @property
     def row_count(self) -> int:
@@ -131,12 +135,13 @@ class ChangeInspector:
 
     def find_missing(self, field: Field, span: TimeRange) -> MissingColumn | None:
         by_hash = self.list_versions()
-        versions = [*by_hash.values()]
         changes: dict[int, ColumnChange] = {}
-        for position, key in enumerate(by_hash):
-            change = find_change(versions, position, field)
-            if change is not None:
-                changes[key] = change
+        for family in select_comparable(by_hash, field):
+            versions = [*family.values()]
+            for position, key in enumerate(family):
+                change = find_change(versions, position, field)
+                if change is not None:
+                    changes[key] = change
         if not changes:
             return None
 
@@ -157,24 +162,32 @@ class ChangeInspector:
 
     def list_versions(self) -> dict[int, TableVersion]:
         """Return the known versions of the source table by their hashes, oldest first."""
-        ordered = sorted(self._uses.versions, key=lambda key: self._uses.versions[key].newest)
-        self._parse_chosen(ordered)
-        return {key: version for key in ordered if (version := self._parsed[key]) is not None}
+        if self._ordered is None:
+            self._parse_chosen()
+            versions = {key: version for key, version in self._parsed.items() if version is not None}
+            order = order_versions({key: self._uses.versions[key] for key in versions})
+            self._ordered = {key: versions[key] for key in order}
+        return self._ordered
 
-    def _parse_chosen(self, keys: Iterable[int]) -> None:
+    def _parse_chosen(self) -> None:
         cache = self._snapshot.prefix and self._snapshot.prefix.cache
-        for key in keys:
+        chosen = self._summary.versions
+        for key in sorted(chosen, key=lambda key: chosen[key].row_count, reverse=True):
             if key in self._parsed:
                 continue
             cached = cast("tuple[TableVersion | None] | None", cache and cache.get(("table version", key)))
             if cached:
                 self._parsed[key] = cached[0]
                 continue
-            time_ms, offset, partition = self._summary.versions[key].newest
+            if self._missing_schema_count >= _MISSING_SCHEMAS_MAX:
+                continue
+            time_ms, offset, partition = chosen[key].newest
             event = Block(np.array([time_ms]), np.array([partition], np.int32), np.array([offset]))
             batch = self._fetch(event)
             self._parsed[key], is_final = self._parse(batch)
-            if cache and is_final:
+            if not is_final:
+                self._missing_schema_count += 1
+            elif cache:
                 column_count = 0 if (version := self._parsed[key]) is None else len(version.columns)
                 cache.put(("table version", key), (version,), _COLUMN_BYTES * (1 + column_count))
 
@@ -182,6 +195,7 @@ class ChangeInspector:
         if self._has_read_newest:
             return
         self._has_read_newest = True
+        self._ordered = None
         query = EventsQuery(
             columns=(*EVENT_KEY_COLUMNS, *PAYLOAD), order=Order.TIME_DESCENDING, limit_count=NEWEST_RECORDS
         )
@@ -192,7 +206,7 @@ class ChangeInspector:
                 if key == NO_VERSION:
                     continue
                 place = Place(int(times[row]), int(offsets[row]), int(partitions[row]))
-                self._uses.add_version(key, VersionUse(0, place, place.time_ms))
+                self._uses.add_version(key, VersionUse(0, place, place.time_ms, {place.partition: place}))
                 if key not in self._parsed:
                     self._parsed[key], _ = self._parse(batch.slice(row, 1))
 
@@ -233,7 +247,7 @@ class ChangeInspector:
 
         def has_placeholder(columns: Mapping[str, Column]) -> BoolArray:
             decoded = [column_to_spans(to_arrow_array(columns[name])) for name in fields]
-            return np.any([texts.find_text(text.encode()) for texts in decoded for text in JSON_PLACEHOLDERS], axis=0)
+            return np.any([texts.find_text(text.encode()) for texts in decoded for text in WHOLE_PLACEHOLDERS], axis=0)
 
         return _count_rows(self._confirm(rows, ("placeholder", *fields.values()), fields, has_placeholder))
 

@@ -1,5 +1,6 @@
 """A result over `__latest` equals that of the source table, or has a warning that fails strict mode."""
 
+import json
 import random
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -8,13 +9,13 @@ import duckdb
 import pyarrow as pa
 import pytest
 
-from query.sql.sources.change_inspector import TOMBSTONE_WAIT_MS
+from query.sql.sources.change_inspector import TOMBSTONE_WAIT_MS, ChangeInspector
 from sharding.api.topics import NewTopic
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.timestamps import format_timestamp_ms
 from store.query.prefix_cache import PrefixCache
-from tests.support.debezium_table import FORMS, PLACEHOLDER, DebeziumTable, SourceColumn
+from tests.support.debezium_table import FORMS, ID, PLACEHOLDER, DebeziumTable, SourceColumn
 from tests.support.partitions import append_with_retry
 from tests.support.view_node import START_MS, view_node
 
@@ -349,6 +350,61 @@ async def test_a_placeholder_affects_the_results_that_read_it_even_through_a_fil
             assert await capture.read("SELECT @status FROM LATEST WHERE _key = '2'") == [("placed",)]
             await capture.table.send("u", [{"id": 1, "amount": 20, "status": "placed"}])
             assert await capture.read("SELECT count(*) FROM LATEST WHERE @status = 'placed'") == [(10,)]
+
+
+async def test_text_that_merely_mentions_the_placeholder_affects_nothing(tmp_path):
+    async with capture_tables(tmp_path) as captures:
+        for capture in captures:
+            count = "SELECT count(@status) FROM LATEST"
+            texts = (f"Why {PLACEHOLDER}?", f'The sink has "{PLACEHOLDER}"', f"{PLACEHOLDER} again")
+            await capture.table.send("u", [{"id": n, "amount": 1, "status": text} for n, text in enumerate(texts)])
+            assert await capture.read(count) == [(10,)]
+            hstore = json.dumps({PLACEHOLDER: PLACEHOLDER}, separators=",:")
+            await capture.table.send("u", [{"id": 0, "amount": 1, "status": hstore}])
+            assert "REPLICA IDENTITY FULL" in await capture.fail(count)
+
+
+@pytest.mark.parametrize("age_ms", [1, 5_000], ids=["equal", "older"])
+async def test_the_log_orders_versions_whose_times_are_not_later_than_the_snapshot(tmp_path, age_ms):
+    async with view_node(tmp_path) as one:
+        for form in ("json", "flat avro"):
+            capture = await create_table(one, form, "plain", form.replace(" ", "_"))
+            # The snapshot has its highest offset in the partition that gets no change.
+            await capture.table.send("r", [{"id": n, "amount": 10} for n in (0, 2, 1, 3, 5, 7, 9)])
+            capture.table.columns = [ID, TOTAL, STATUS, SourceColumn("amount"), SourceColumn("weight")]
+            await capture.table.send("u", [{"id": 0, "total": 10, "amount": 1, "weight": 2}], age_ms=age_ms)
+            assert "another column" in await capture.fail("SELECT sum(@amount) FROM LATEST")
+            assert await capture.read("SELECT sum(@weight) FROM LATEST") == [(2,)]
+
+
+async def test_only_versions_of_the_same_record_type_are_compared(tmp_path):
+    async def send(key, name, payload):
+        fields = [SourceColumn(column, is_optional=False).to_connect() for column in payload]
+        value = json.dumps({"schema": {"type": "struct", "name": name, "fields": fields}, "payload": payload})
+        records = [Record(0, one.node.now_ms(), key, value.encode())]
+        await append_with_retry(lambda: one.node.partitions.get(topic, 0), records, one.node.now_ms)
+
+    async with view_node(tmp_path) as one:
+        capture = await create_table(one, "flat json", "plain")
+        topic = one.node.topics.get("orders")
+        await send(b"1", "Placed", {"id": 1, "amount": 5})
+        await send(b"2", "Shipped", {"id": 2, "carrier": 7})
+        assert await capture.read("SELECT sum(@amount), sum(@carrier) FROM LATEST") == [(5, 7)]
+        await send(b"3", "Placed", {"id": 3, "total": 5})
+        assert "renamed" in await capture.fail("SELECT sum(@amount) FROM LATEST")
+        assert await capture.read("SELECT sum(coalesce(@total, @amount)) FROM LATEST") == [(10,)]
+
+
+async def test_binary_values_that_seem_to_name_many_schemas_are_not_fetched_one_by_one(tmp_path, monkeypatch):
+    fetch, fetched = ChangeInspector._fetch, []
+    monkeypatch.setattr(ChangeInspector, "_fetch", lambda self, events: fetched.append(1) or fetch(self, events))
+    async with view_node(tmp_path) as one:
+        capture = await create_table(one, "json", "plain")
+        topic = one.node.topics.get("orders")
+        records = [Record(n, one.node.now_ms(), b"%d" % n, (n << 24).to_bytes(8)) for n in range(200)]
+        await append_with_retry(lambda: one.node.partitions.get(topic, 0), records, one.node.now_ms)
+        assert await capture.read("SELECT sum(octet_length(_value)) FROM LATEST") == [(1_600,)]
+        assert len(fetched) < 20
 
 
 async def test_a_placeholder_for_a_map_or_an_array_affects_their_members(tmp_path):
