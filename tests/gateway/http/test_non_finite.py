@@ -19,7 +19,7 @@ async def fetch(form: str, *columns: list) -> httpx.Response:
     """Return the response for a result that has one batch for each list of values."""
 
     class FixedSqlService:
-        async def query(self, *_):
+        async def query(self, *_, **__):
             async def make_batches():
                 for values in columns:
                     yield pa.record_batch({"x": values})

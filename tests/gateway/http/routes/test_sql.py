@@ -50,7 +50,7 @@ class EndlessSqlService:
         self.is_called = anyio.Event()
         self.is_ended = False
 
-    async def query(self, *_: object) -> None:
+    async def query(self, *_, **__):
         self.is_called.set()
         try:
             await anyio.sleep_forever()
@@ -105,7 +105,7 @@ async def test_duckdb_is_interrupted_when_the_client_disconnects(tmp_path: Path)
 class BatchedSqlService:
     """A fake SQL service whose result has batches of the sizes in the statement."""
 
-    async def query(self, text, *_):
+    async def query(self, text, *_, **__):
         async def make_batches():
             for count in text.split():
                 yield pa.record_batch({"a": [7] * int(count)})
@@ -129,7 +129,7 @@ async def test_a_small_result_is_sent_in_one_piece_and_a_large_one_is_streamed(s
 
 async def test_a_small_result_with_a_large_body_keeps_its_query_slot_until_it_is_sent() -> None:
     class RepeatingSqlService(BatchedSqlService):
-        async def query(self, text, *_):
+        async def query(self, text, *_, **__):
             found = await super().query(text)
             batches = (batch.rename_columns(["a" * 2_000]) async for batch in found.batches)
             return BatchedResult(schema=pa.schema({"a" * 2_000: pa.int64()}), batches=batches, meta=found.meta)
