@@ -60,6 +60,14 @@ class LatestSource:
         self.count: Final = len(places)
         self.span: Final = _cover(self._events) if self.count else TimeRange(first_ms=0, end_ms=0)
 
+    def list_last_offsets(self) -> list[int] | None:
+        """Return the offset of each partition's last record with a key, or None if `current` is not known."""
+        if self._current is None:
+            return None
+        offsets = np.full(self._width, -1, np.int64)
+        np.maximum.at(offsets, self._current["partition"], self._current["offset"])
+        return offsets.tolist()
+
     def blocks(self, span: TimeRange, attributes: Sequence[str]) -> Iterator[Block]:
         def read(at: slice) -> Block:
             part = slice_block(events, at.start, at.stop)

@@ -272,11 +272,15 @@ class ChangeInspector:
         """A timestamp may be much older than its record, so the last record of a partition is timed by its append."""
         arrivals = places["time_ms"].copy()
         prefix = self._snapshot.prefix
+        # The log may end with a transaction's marker or with aborted records, which only the index excludes.
+        last_offsets = self._source.list_last_offsets()
+        if last_offsets is None:
+            last_offsets = [end_offset - 1 for end_offset in prefix.end_offsets] if prefix else []
         for partition, appended_ms in enumerate(self._append_times):
             is_own = places["partition"] == partition
             arrivals[is_own] = np.minimum(arrivals[is_own], appended_ms)
-            if prefix is not None and partition < len(prefix.end_offsets):
-                arrivals[is_own & (places["offset"] == prefix.end_offsets[partition] - 1)] = appended_ms
+            if partition < len(last_offsets):
+                arrivals[is_own & (places["offset"] == last_offsets[partition])] = appended_ms
         return arrivals
 
     def _select_hinted(self, hint: int, span: TimeRange) -> Rows:

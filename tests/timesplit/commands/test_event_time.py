@@ -163,3 +163,17 @@ def test_a_load_stores_nothing_if_the_topic_would_reject_a_record(node, tmp_path
     path.write_text(f'{{"a": {SENT}, "b": {T}}}\n')
     run_ok(node, "load", "loaded", path, "--time", "a")
     assert read_times(node, "loaded", 1) == [T]
+
+
+def test_an_old_deletion_that_ends_a_transaction_waits_for_its_tombstone(node):
+    run_ok(node, "topics", "create", "changes", "--partitions", "1", "--time", "source.ts_ms")
+    producer = Producer({"bootstrap.servers": node.kafka, "transactional.id": "changes"})
+    producer.init_transactions(120)
+    source = {"connector": "postgresql", "ts_ms": T}
+    deletion = json.dumps({"after": None, "source": source, "op": "d"})
+    producer.begin_transaction()
+    producer.produce("changes", deletion, b"1")
+    producer.commit_transaction(120)
+    result = run(node, "query", 'SELECT count(*) FROM "changes.__latest"')
+    assert result.code == 0
+    assert "tombstone" not in result.err
