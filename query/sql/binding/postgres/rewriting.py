@@ -142,7 +142,7 @@ def _unnest_elements(source: Json, tree: Json) -> None:
 def _unnest_keys(source: Json) -> None:
     """Rewrite `FROM jsonb_object_keys(…) k`, whose column has the name of the table."""
     name = get_function(call := get_node(source, "function"))
-    keys = make_call("json_keys" if name == "json_object_keys" else f"~{name}", *get_arguments(call))
+    keys = make_call(f"~{name}", *get_arguments(call))
     source["function"] = make_call("unnest", keys)
     source.setdefault("column_name_alias", [get_text(source, "alias").lower() or name])
     source.setdefault("alias", name)

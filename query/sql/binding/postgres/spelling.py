@@ -1,6 +1,7 @@
 """Respells the syntax of PostgreSQL that DuckDB's parser would misread without a trace in the tree. Pure."""
 
 import re
+from collections.abc import Iterator
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -20,10 +21,14 @@ LIKE_FUNCTIONS: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*"
 QUANTIFIED_LIKES: Final = tuple(f"~{name}_{word}" for name in LIKE_FUNCTIONS.values() for word in ("any", "all"))
 """`x NOT LIKE ALL (array)` becomes `x LIKE "~not_like_all"(array)`, which DuckDB can parse."""
 _WORDS_BEFORE_VALUES: Final = frozenset((
-    "all", "and", "between", "both", "by", "case", "distinct", "else", "escape", "first", "for", "from", "glob",
-    "groups", "having", "ilike", "in", "interval", "leading", "like", "limit", "next", "not", "offset", "on", "or",
-    "placing", "qualify", "range", "rows", "select", "then", "to", "trailing", "when", "where", "zone",
+    "all", "and", "both", "case", "distinct", "else", "for", "from", "having", "ilike", "in", "leading", "like",
+    "limit", "not", "offset", "on", "or", "placing", "select", "then", "to", "trailing", "when", "where",
 ))  # fmt: skip
+_UNRESERVED_WORDS_BEFORE_VALUES: Final = frozenset(
+    ("between", "by", "escape", "first", "glob", "groups", "interval", "next", "qualify", "range", "rows", "zone")
+)
+"""Each can also be the name of a column, as in `groups ? 'admin'`."""
+_OPERATOR_WITH_KEYS: Final = re.compile(r"(?i)\?[|&]?\s*+(?:'|[$?]|array\b)")
 _MISREAD: Final = re.compile(
     r"""(?ix) (?<!<)->(?!>) | \#>>? | \?[|&]? | \b[ex]' | (?P<fields>\binterval \s++ (?:year|month|day|hour|minute)\b)
     | (?P<like>\b(?:not\s++)?i?like\b|!?~~\*?) \s*+ (?P<quantifier>any|some|all)
@@ -37,12 +42,9 @@ _ESCAPE: Final = re.compile(r"(?>\\u[0-9a-fA-F]{4}|\\U[0-9a-fA-F]{8})++|\\.")
 def respell(text: str) -> str:
     """Raises: InvalidQueryError."""
     parts, end = list[str](), 0
-    tokens = iter_tokens(text) if _MISREAD.search(text) else ()
-    previous = ""
+    tokens = _iter_tokens_except_placeholders(text) if _MISREAD.search(text) else ()
     for token in tokens:
-        is_placeholder = token[0] == "?" and not _ends_operand(previous)
-        previous = token[0]
-        if token.start() >= end and not is_placeholder and (found := _MISREAD.match(text, token.start())):
+        if token.start() >= end and (found := _MISREAD.match(text, token.start())):
             if found["fields"]:
                 raise InvalidQueryError(f"The type {found[0]} is not supported. Use interval with date_trunc().")
             if found[0].lower() == "x'":
@@ -62,9 +64,27 @@ def respell(text: str) -> str:
     return "".join(parts) + text[end:]
 
 
-def _ends_operand(token: str) -> bool:
-    """Return whether a `?` after this token is PostgreSQL's operator, and not DuckDB's parameter."""
-    return re.search(r"""[\w'")\]$]$""", token) is not None and token.lower() not in _WORDS_BEFORE_VALUES
+def _iter_tokens_except_placeholders(text: str) -> Iterator[re.Match[str]]:
+    """Skip each `?` that is DuckDB's parameter. PostgreSQL's operator `?` follows an operand."""
+    previous, follows_operand = "", False
+    openers: list[str] = []  # The word before each open parenthesis.
+    for token in iter_tokens(text):
+        word = token[0].lower()
+        if word == "?" and previous in _UNRESERVED_WORDS_BEFORE_VALUES and not follows_operand:
+            follows_operand = _OPERATOR_WITH_KEYS.match(text, token.start()) is not None
+        is_placeholder = word == "?" and not follows_operand
+        if not is_placeholder:
+            yield token
+
+        if word == "(":
+            openers.append(previous)
+        if word == ")" and openers:
+            follows_operand = openers.pop() not in {"distinct on", "operator"}
+        elif word in _WORDS_BEFORE_VALUES or word in _UNRESERVED_WORDS_BEFORE_VALUES:
+            follows_operand = previous == "."
+        else:
+            follows_operand = is_placeholder or re.search(r"""[\w'"\]$]$""", word) is not None
+        previous = "distinct on" if (previous, word) == ("distinct", "on") else word
 
 
 def _spell_quantified_like(found: re.Match[str]) -> str:

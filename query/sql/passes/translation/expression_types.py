@@ -13,6 +13,7 @@ be valid yet, and statements share the cached descriptions. These names are not 
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import time
 from decimal import Decimal
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, cast
@@ -257,6 +258,6 @@ def _name_value_type(value: object) -> str:
         return "BIGINT"
     if isinstance(value, Decimal) and isinstance(power := value.as_tuple().exponent, int) and -19 < power <= 0:
         return f"DECIMAL({19 - power},{-power})"
-    names = VALUE_TYPES | {str: "UNKNOWN", Decimal: "NUMERIC"}
+    names = VALUE_TYPES | {str: "UNKNOWN", Decimal: "NUMERIC", time: "TIME"}
     kind = next((name for one, name in names.items() if isinstance(value, one)), "NULL")
     return "TIMESTAMPTZ" if kind == "TIMESTAMP" and getattr(value, "tzinfo", None) else kind

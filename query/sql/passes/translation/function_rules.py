@@ -10,7 +10,7 @@ from store.model.timestamps import format_nanoseconds
 from ...binding.bindings import Column
 from ...binding.postgres.rewriting import rewrite_bytes
 from ...syntax.constant_times import get_arguments
-from ...syntax.expressions import NULL, get_call_orders, get_integer, get_string, make_call, replace_node
+from ...syntax.expressions import NULL, get_call_orders, get_function, get_integer, get_string, make_call, replace_node
 from ...syntax.lexer import tokenize
 from ...syntax.quoting import quote_literal
 from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
@@ -201,17 +201,57 @@ def _map_elements(call: Call, template: str) -> str:
     return f"list_transform($1, lambda _element: {template.format(f'_element::{kind}')})"
 
 
-def _cast_elements(call: Call) -> str | None:
+def _read_text_array_type(call: Call) -> tuple[str, str, str] | None:
+    """Return the name, the length and the brackets of a cast's type such as `varchar(2)[][]`."""
     cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
-    found = re.search(r'(?i)(text|varchar|bpchar)"?(\(\d+\)|)\[\]\)', cast)
-    is_needed = found and (found[2] or call.types != ["VARCHAR[]"])
-    return _map_elements(call, f"again({{0}}::{found[1]}{found[2]})") if found and is_needed else None
+    found = re.search(r'(?i)\b(text|varchar|bpchar)"?(\(\d+\)|)((?:\[\d*\])+)\)$', cast)
+    return (found[1], found[2], found[3]) if found else None
+
+
+def _cast_listed_elements(call: Call) -> Json | None:
+    """Convert each element of `ARRAY[1, 2.5]::text[]` from its own type, where DuckDB would first unify the types."""
+    if call.operands[0]["type"] != "ARRAY_CONSTRUCTOR":
+        return None
+    elements = get_nodes(call.operands[0], "children")
+    kinds = [*map(call.rewriter.types.find_name, elements)]
+    are_texts = {*kinds} <= {"VARCHAR", "UNKNOWN", "NULL"}
+    if are_texts or "?" in kinds or (target := _read_text_array_type(call)) is None:
+        return None
+    name, length, brackets = target
+    inner_dimensions = max(kind.count("[") for kind in kinds)
+    if re.search(r"\d", brackets) or brackets.count("[") > inner_dimensions + 1:
+        return None
+    casts = [f"again(${at + 1}::{name}{length}{'[]' * inner_dimensions})" for at in range(len(elements))]
+    return call.fill(f"ARRAY[{', '.join(casts)}]", *map(_make_array_constructor, elements))
+
+
+def _make_array_constructor(element: Json) -> Json:
+    """Spell an inner `[1, 2.5]`, which DuckDB parses as a call, as `ARRAY[1, 2.5]`."""
+    if get_function(element) != "list_value":
+        return element
+    return {"class": "OPERATOR", "type": "ARRAY_CONSTRUCTOR", "children": get_arguments(element)}
+
+
+def _cast_elements(call: Call) -> str | None:
+    """Convert each element to text by the rules, however many dimensions the array and its new type have."""
+    if (target := _read_text_array_type(call)) is None:
+        return None
+    name, length, brackets = target
+    dimensions, spelled_dimensions = call.types[0].count("["), brackets.count("[")
+    is_unchanged = call.types[0].startswith("VARCHAR[") and not length and spelled_dimensions == dimensions
+    if is_unchanged or spelled_dimensions > dimensions:
+        return None
+    elements = _map_elements(call, f"again({{0}}::{name}{length}{'[]' * (dimensions - 1)})")
+    has_fixed_size = spelled_dimensions == dimensions and re.search(r"\d", brackets)
+    return f"{elements}::VARCHAR{brackets}" if has_fixed_size else elements
 
 
 def _cast_subarrays(call: Call) -> str | None:
     """Keep the dimensions of a nested array in a cast such as `::text[]`, where DuckDB would make each row a text."""
     cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
-    if cast.count("[") >= call.types[0].count("["):
+    # PostgreSQL casts only text to JSON, so any other subarray becomes a document, as in DuckDB.
+    makes_documents = re.search(r'(?i)\bjson"?\[', cast) and not call.types[0].startswith(("VARCHAR[", "JSON["))
+    if makes_documents or cast.count("[") >= call.types[0].count("["):
         return None
     return _map_elements(call, f"again({cast.replace('NULL', '{0}', 1)})")
 
@@ -365,7 +405,8 @@ _ARRAY_RULES: Final[tuple[Rule, ...]] = (
     Rule("ARRAY_EXTRACT ARRAY_SLICE array_to_string", r"\S+\]\[\] .*",
         reject("An array of arrays is not supported here. Use list_extract(), list_slice() or flatten().")),
     Rule("unnest cardinality", r"\S+\]\[\]", lambda call: f"again({call.name}(flatten($1)))"),
-    Rule("::LIST", r"\w+\[\]", _cast_elements),
+    Rule("::LIST", 1, _cast_listed_elements),
+    Rule("::LIST ::ARRAY", r"\w+(\[\d*\])+", _cast_elements),
     Rule("::LIST", r"\w+(\[\]){2,}", _cast_subarrays),
     Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+",
         lambda call: None if get_integer(call.operands[1]) else "($1)[greatest($2, 0)]"),

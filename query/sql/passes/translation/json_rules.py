@@ -39,6 +39,11 @@ _SORTED_KEYS: Final = guard(
         lambda _entry: _entry['name'])""",
 )
 """`jsonb` stores each key once, and shorter keys first."""
+_KEYS: Final = guard(
+    "json_type($1::JSON) <> 'OBJECT'",
+    "json_object_keys() takes only objects. Filter by json_typeof(x) = 'object' in a subquery.",
+    "json_keys($1::JSON)",
+)
 
 
 def _escape_key(key: str) -> str:
@@ -155,6 +160,7 @@ RULES: Final = (
     Rule("~has_key", 2, f"list_contains({_STRINGS}, $2::VARCHAR)"),
     Rule("~has_any_key", 2, lambda call: f"list_has_any({_STRINGS}, {flatten_texts(call, 2)})"),
     Rule("~has_all_keys", 2, lambda call: f"list_has_all({_STRINGS}, {flatten_texts(call, 2)})"),
+    Rule("~json_object_keys", 1, _KEYS),
     Rule("~jsonb_object_keys", 1, _SORTED_KEYS),
     Rule("jsonb_object_keys", 1, f"unnest({_SORTED_KEYS})"),
 )

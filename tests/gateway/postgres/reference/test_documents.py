@@ -1,6 +1,7 @@
 """The statements of documents.sql with parameters and in materialized views, and nested lists as text."""
 
 import json
+from datetime import time, timedelta
 
 import pytest
 
@@ -48,6 +49,22 @@ def test_a_question_mark_in_place_of_a_value_stays_a_parameter(node):
     with open_client("asyncpg", *node) as client:
         text = "SELECT ? || tag FROM t WHERE doc::jsonb ? ? AND id BETWEEN ? AND (?) ORDER BY id LIMIT ?"
         assert client.run(text, ["x", "b", 2, 8, 1]) == [("xB",)]
+        assert client.run("SELECT DISTINCT ON (ok) ? FROM t", ["x"]) == [("x",)] * 3
+        assert client.run("SELECT 'a' OPERATOR(pg_catalog.||) ?", ["x"]) == [("ax",)]
+        assert client.run("SELECT ?::jsonb ? ?", ['{"a": 1}', "a"]) == [(True,)]
+        assert client.run("SELECT count(*) OVER (ORDER BY id ROWS ? PRECEDING) FROM t LIMIT 1", [1]) == [(1,)]
+
+
+def test_duckdb_casts_of_nested_lists_keep_their_meaning(node):
+    _, connection = node
+    assert connection.execute("SELECT ([[1, 2]]::json[])[1]").fetchall() == [([1, 2],)]
+    assert connection.execute("SELECT ([{'a': ['x']}]::STRUCT(a TEXT[])[])[1].a[1]").fetchall() == [("x",)]
+
+
+def test_a_time_parameter_can_be_subtracted_from_a_time(node):
+    _, connection = node
+    difference = connection.execute("SELECT _ts::time - %s FROM t WHERE id = 1", [time(9)])
+    assert difference.fetchall() == [(timedelta(hours=14, minutes=30),)]
 
 
 def test_a_materialized_view_computes_what_its_query_does(node):

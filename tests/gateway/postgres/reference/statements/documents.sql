@@ -34,3 +34,10 @@ SELECT tag LIKE ANY (ARRAY[['a'], ['b']]), tag NOT ILIKE ALL (ARRAY[[['b', NULL]
 SELECT tag LIKE ANY ('{{a},{b}}') FROM t ORDER BY id -- rejected
 SELECT ARRAY[[id], [n]]::text[]::text, ARRAY[[[id, 2]]]::int[]::text, ARRAY[[id]]::text[][]::text FROM t ORDER BY id
 SELECT doc::jsonb ?| ARRAY[['x'], ['b']], doc::jsonb ?& ARRAY[['a'], ['l']] FROM t ORDER BY id
+SELECT ARRAY[[s]]::varchar(2)[][]::text, ARRAY[s]::varchar(2)[1]::text, ARRAY[[s]]::varchar(2)[1][1]::text, ARRAY[[s]]::varchar(2)[]::text FROM t ORDER BY id
+SELECT ARRAY[[x, 1e15::float8]]::text[][]::text, ARRAY[[[x]]]::text[][]::text, ARRAY[x]::text[1]::text, ARRAY[[interval '1 mon']]::text[][]::text FROM t ORDER BY id
+SELECT groups ? 'a', zone ?| ARRAY['b'], q.range ? tag FROM (SELECT id, tag, doc::jsonb AS groups, doc::jsonb AS zone, doc::jsonb AS range FROM t) q ORDER BY id
+SELECT * FROM json_object_keys('[1]')
+SELECT ARRAY[1, 2.5]::text[], ARRAY[id, '07', NULL]::text[], ARRAY[id, ok, tag]::varchar(3)[], ARRAY[_ts::date, _ts]::text[], ARRAY[[1, 2.5], [n, NULL]]::text[]::text FROM t ORDER BY id
+SELECT ARRAY[a, a]::text[]::text, ARRAY[a]::text[][]::text, '2' = ANY (ARRAY[id, 2.5]::text[]), cardinality(ARRAY[id, n]::text[]) FROM (SELECT id, n, ARRAY[id, n] AS a FROM t) q ORDER BY id
+SELECT ARRAY[count(*), max(x)]::text[], (ARRAY[tag, 1]::text[])[2] FROM t GROUP BY tag ORDER BY tag
