@@ -24,9 +24,9 @@ _WORDS_BEFORE_VALUES: Final = frozenset((
     "all", "and", "both", "case", "distinct", "else", "for", "from", "having", "ilike", "in", "leading", "like",
     "limit", "not", "offset", "on", "or", "placing", "select", "then", "to", "trailing", "when", "where",
 ))  # fmt: skip
-_UNRESERVED_WORDS_BEFORE_VALUES: Final = frozenset(
-    ("between", "by", "escape", "first", "glob", "groups", "interval", "next", "qualify", "range", "rows", "zone")
-)
+_UNRESERVED_WORDS_BEFORE_VALUES: Final = frozenset((
+    "between", "by", "escape", "first", "glob", "groups", "if", "interval", "next", "qualify", "range", "rows", "zone",
+))  # fmt: skip
 """Each can also be the name of a column, as in `groups ? 'admin'`."""
 _OPERATOR_WITH_KEYS: Final = re.compile(r"(?i)\?[|&]?\s*+(?:'|[$?]|array\b)")
 _MISREAD: Final = re.compile(

@@ -208,9 +208,20 @@ def _read_text_array_type(call: Call) -> tuple[str, str, str] | None:
     return (found[1], found[2], found[3]) if found else None
 
 
+def _has_separable_elements(call: Call) -> bool:
+    """Return whether a cast's operand is an `ARRAY[…]` that need not stay whole to match a key of GROUP BY."""
+    _, _, _, queries = call.rewriter.types.calls[id(call.node)]
+    keys: list[Json] = []
+    for query in queries:
+        if groups := get_nodes(query, "group_expressions"):
+            keys += [*groups, *get_nodes(query, "select_list")]  # A key can be the position or alias of a result.
+    written_kinds = {call.rewriter.types.get_call_name(key) or key["type"] for key in keys}
+    return call.operands[0]["type"] == "ARRAY_CONSTRUCTOR" and "ARRAY_CONSTRUCTOR" not in written_kinds
+
+
 def _cast_listed_elements(call: Call) -> Json | None:
     """Convert each element of `ARRAY[1, 2.5]::text[]` from its own type, where DuckDB would first unify the types."""
-    if call.operands[0]["type"] != "ARRAY_CONSTRUCTOR":
+    if not _has_separable_elements(call):
         return None
     elements = get_nodes(call.operands[0], "children")
     kinds = [*map(call.rewriter.types.find_name, elements)]
@@ -223,6 +234,31 @@ def _cast_listed_elements(call: Call) -> Json | None:
         return None
     casts = [f"again(${at + 1}::{name}{length}{'[]' * inner_dimensions})" for at in range(len(elements))]
     return call.fill(f"ARRAY[{', '.join(casts)}]", *map(_make_array_constructor, elements))
+
+
+def _round_listed_elements(call: Call) -> Json | None:
+    """Round each element of `ARRAY[x, 2.5]::int[]` by its own type. As a double, a half would round to even."""
+    if not _has_separable_elements(call):
+        return None
+    cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
+    target = re.search(r'(?i)\b(smallint|integer|bigint|int[248]?)"?\[\]\)$', cast)
+    if target is None:
+        return None
+    elements = get_nodes(call.operands[0], "children")
+    casts = [f"again(${at + 1}::{target[1]})" for at in range(len(elements))]
+    return call.fill(f"ARRAY[{', '.join(casts)}]", *elements)
+
+
+def _cast_texts_to_times(call: Call) -> str | None:
+    """Convert each text to a time by the rules, because DuckDB misreads some, such as '2026-01-05 10:00 PM'."""
+    cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
+    target = re.search(r'(?i)\b(date|time|timestamp|timestamptz|timestamp with time zone|interval)"?\[\]\)$', cast)
+    return _map_elements(call, f"again({{0}}::{target[1]})") if target else None
+
+
+def _is_duckdb_list(call: Call) -> bool:
+    """Return whether a cast's operand is DuckDB's `[[1, 2]]`, whose cast to `text[]` makes each inner list a text."""
+    return call.rewriter.types.get_call_name(call.operands[0]) == "list_value"
 
 
 def _make_array_constructor(element: Json) -> Json:
@@ -241,6 +277,8 @@ def _cast_elements(call: Call) -> str | None:
     is_unchanged = call.types[0].startswith("VARCHAR[") and not length and spelled_dimensions == dimensions
     if is_unchanged or spelled_dimensions > dimensions:
         return None
+    if spelled_dimensions < dimensions and _is_duckdb_list(call):
+        return None
     elements = _map_elements(call, f"again({{0}}::{name}{length}{'[]' * (dimensions - 1)})")
     has_fixed_size = spelled_dimensions == dimensions and re.search(r"\d", brackets)
     return f"{elements}::VARCHAR{brackets}" if has_fixed_size else elements
@@ -251,7 +289,7 @@ def _cast_subarrays(call: Call) -> str | None:
     cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
     # PostgreSQL casts only text to JSON, so any other subarray becomes a document, as in DuckDB.
     makes_documents = re.search(r'(?i)\bjson"?\[', cast) and not call.types[0].startswith(("VARCHAR[", "JSON["))
-    if makes_documents or cast.count("[") >= call.types[0].count("["):
+    if makes_documents or _is_duckdb_list(call) or cast.count("[") >= call.types[0].count("["):
         return None
     return _map_elements(call, f"again({cast.replace('NULL', '{0}', 1)})")
 
@@ -264,7 +302,8 @@ def _print_array(call: Call) -> str:
     quoted = r"""CASE WHEN _text ~* '^(null)?$|[\s{},"\\]'
         THEN '"' || regexp_replace(_text, '["\\]', '\\\0', 'g') || '"'
         ELSE coalesce(_text, 'NULL') END"""
-    texts = f"list_transform({_print_elements(call)}, lambda _text: {'_text' if '][' in call.types[0] else quoted})"
+    element = "coalesce(_text, 'NULL')" if "][" in call.types[0] else quoted
+    texts = f"list_transform({_print_elements(call)}, lambda _text: {element})"
     return f"'{{' || array_to_string({texts}, ',') || '}}'"
 
 
@@ -406,6 +445,8 @@ _ARRAY_RULES: Final[tuple[Rule, ...]] = (
         reject("An array of arrays is not supported here. Use list_extract(), list_slice() or flatten().")),
     Rule("unnest cardinality", r"\S+\]\[\]", lambda call: f"again({call.name}(flatten($1)))"),
     Rule("::LIST", 1, _cast_listed_elements),
+    Rule("::LIST", r"(DOUBLE|FLOAT)\[\]", _round_listed_elements),
+    Rule("::LIST", r"VARCHAR\[\]", _cast_texts_to_times),
     Rule("::LIST ::ARRAY", r"\w+(\[\d*\])+", _cast_elements),
     Rule("::LIST", r"\w+(\[\]){2,}", _cast_subarrays),
     Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+",

@@ -51,6 +51,7 @@ def test_a_question_mark_in_place_of_a_value_stays_a_parameter(node):
         assert client.run(text, ["x", "b", 2, 8, 1]) == [("xB",)]
         assert client.run("SELECT DISTINCT ON (ok) ? FROM t", ["x"]) == [("x",)] * 3
         assert client.run("SELECT 'a' OPERATOR(pg_catalog.||) ?", ["x"]) == [("ax",)]
+        assert client.run("SELECT len([v FOR v IN [1, 2] IF ? = 'x'])", ["x"]) == [(2,)]
         assert client.run("SELECT ?::jsonb ? ?", ['{"a": 1}', "a"]) == [(True,)]
         assert client.run("SELECT count(*) OVER (ORDER BY id ROWS ? PRECEDING) FROM t LIMIT 1", [1]) == [(1,)]
 
@@ -59,6 +60,20 @@ def test_duckdb_casts_of_nested_lists_keep_their_meaning(node):
     _, connection = node
     assert connection.execute("SELECT ([[1, 2]]::json[])[1]").fetchall() == [([1, 2],)]
     assert connection.execute("SELECT ([{'a': ['x']}]::STRUCT(a TEXT[])[])[1].a[1]").fetchall() == [("x",)]
+    assert connection.execute("SELECT ([[1, 2]]::text[])[1]").fetchall() == [("[1, 2]",)]
+
+
+def test_a_null_subarray_is_printed(node):
+    _, connection = node
+    assert connection.execute("SELECT [[1, 2], NULL]::text").fetchall() == [("{{1,2},NULL}",)]
+
+
+def test_an_array_that_is_a_key_of_group_by_can_be_cast(node):
+    _, connection = node
+    query = "SELECT ARRAY[id, n]::text[] FROM t WHERE id = 1 GROUP BY ARRAY[id, n]"
+    assert connection.execute(query).fetchall() == [(["1", "7"],)]
+    query = "SELECT ARRAY[x, 1]::int[], ARRAY[x, 1] FROM t WHERE id = 1 GROUP BY 2"
+    assert connection.execute(query).fetchall() == [([2, 1], [2.5, 1])]
 
 
 def test_a_time_parameter_can_be_subtracted_from_a_time(node):

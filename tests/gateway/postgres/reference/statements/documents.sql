@@ -41,3 +41,9 @@ SELECT * FROM json_object_keys('[1]')
 SELECT ARRAY[1, 2.5]::text[], ARRAY[id, '07', NULL]::text[], ARRAY[id, ok, tag]::varchar(3)[], ARRAY[_ts::date, _ts]::text[], ARRAY[[1, 2.5], [n, NULL]]::text[]::text FROM t ORDER BY id
 SELECT ARRAY[a, a]::text[]::text, ARRAY[a]::text[][]::text, '2' = ANY (ARRAY[id, 2.5]::text[]), cardinality(ARRAY[id, n]::text[]) FROM (SELECT id, n, ARRAY[id, n] AS a FROM t) q ORDER BY id
 SELECT ARRAY[count(*), max(x)]::text[], (ARRAY[tag, 1]::text[])[2] FROM t GROUP BY tag ORDER BY tag
+SELECT ARRAY[1.5::float8, 2.5]::int[], ARRAY[x, 2.5, id / 2.0, NULL]::bigint[], ARRAY[9007199254740993, x]::int8[] FROM t ORDER BY id
+SELECT ARRAY[avg(id), max(x)]::int[], ARRAY[0.5::real, 0.5]::smallint[] FROM t
+SELECT ARRAY['20260105', NULL]::date[], ARRAY['2026-01-05 10:00:00.1234567']::timestamp[], ARRAY['20260105T1011Z']::timestamptz[], ARRAY['1011']::time[], ARRAY['1 month - 1 day']::interval[]
+SELECT id FROM t WHERE _ts::date = ANY (ARRAY['2026-01-01', '2026-03-08']::date[]) OR _ts = ANY (ARRAY['2026-03-29 01:00Z']::timestamp with time zone[]) ORDER BY id
+SELECT ARRAY['2026-01-05 10:00 PM']::timestamp[] -- rejected
+SELECT string_to_array('01/05/26', ',')::date[] -- rejected
