@@ -56,7 +56,9 @@ class AvroOutline:
             case "record" | "error":
                 # Records match by their unqualified names.
                 names = [one.rpartition(".")[2] for one in (schema["name"], *_list_aliases(schema))]
-                return Outline(TypeKind.RECORD, names, cache(partial(self._get_members, schema)), tag=schema["name"])
+                get_members = cache(partial(self._get_members, schema))
+                is_from_connect = "connect.name" in schema
+                return Outline(TypeKind.RECORD, names, get_members, tag=schema["name"], is_from_connect=is_from_connect)
             case "array":
                 return Outline(TypeKind.LIST, list_items=cache(partial(self._list_types, schema["items"])))
             case "map":
@@ -81,9 +83,14 @@ class AvroOutline:
         }
 
     def _name_type(self, kind: object) -> str:
-        branches = [self._define(branch) for branch in list_branches(kind)]
-        names = [f"{one['type']} {one.get('logicalType')} {one.get('connect.name')}" for one in branches]
-        return ", ".join(name for name in names if not name.startswith("null "))
+        """Return a text that is equal for equal types, whether or not they are optional."""
+        names: list[str] = []
+        for branch in map(self._define, list_branches(kind)):
+            if branch["type"] == "null":
+                continue
+            parts = (branch.get(key) for key in ("type", "logicalType", "connect.name"))
+            names.append(" ".join(map(str, parts)))
+        return ", ".join(names)
 
     def _read_default(self, field: _Definition) -> object:
         try:

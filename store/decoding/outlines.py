@@ -51,7 +51,8 @@ class Outline:
     """A type. A record has its name and its aliases in `names`, and a list or map has the types of its items.
 
     `tag` is the full name of an Avro record, `siblings` are the message types that a Protobuf message's schema knows,
-    and `symbols` are the numbers and names of a Protobuf enum.
+    and `symbols` are the numbers and names of a Protobuf enum. `is_from_connect` says that a converter of Kafka Connect
+    has made an Avro record.
     """
 
     kind: TypeKind
@@ -61,6 +62,7 @@ class Outline:
     tag: str = ""
     siblings: Collection[str] = ()
     symbols: Sequence[tuple[int, str]] = ()
+    is_from_connect: bool = False
 
 
 NULL_TYPE: Final = Outline(TypeKind.OTHER)

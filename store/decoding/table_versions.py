@@ -16,7 +16,6 @@ _EVENT_MEMBERS: Final = frozenset((AFTER, "op", "source"))
 """The members of Debezium's change event. Without them, the record is the row itself."""
 ROW_SUFFIX: Final = "Value"
 """The end of the name that Debezium gives the row of a relational table."""
-_CONNECT_PROPERTY: Final = '"connect.name"'
 
 
 class SourceColumn(NamedTuple):
@@ -82,17 +81,19 @@ def parse_connect_version(schema_text: bytes) -> TableVersion | None:
         for column in row.fields
     }
     version = TableVersion(root, columns, name=row.name or "")
-    return version if version.is_from_debezium or _has_required(columns) else None
+    # Without a name, nothing says that two schemas are versions of one table.
+    is_named_table = bool(version.name) and _has_required(columns)
+    return version if is_change_event or version.is_from_debezium or is_named_table else None
 
 
-def parse_avro_version(outline: Outline, schema_text: str = "") -> TableVersion | None:
+def parse_avro_version(outline: Outline) -> TableVersion | None:
     """Return the version that an Avro record states, or None unless Connect has written it for a table."""
     members = outline.get_members()
     if members.keys() >= _EVENT_MEMBERS:
         rows = [branch for branch in members[AFTER].list_types() if branch.kind is TypeKind.RECORD]
         return TableVersion((AFTER,), _list_avro_columns(rows[0]), outline) if rows else None
     version = TableVersion((), _list_avro_columns(outline), outline, outline.tag)
-    is_table = version.is_from_debezium or (_CONNECT_PROPERTY in schema_text and _has_required(version.columns))
+    is_table = outline.is_from_connect and (version.is_from_debezium or _has_required(version.columns))
     return version if is_table else None
 
 

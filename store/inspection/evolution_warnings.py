@@ -78,10 +78,14 @@ def omit_source_changes(warnings: Iterable[TopicWarning]) -> list[TopicWarning]:
 def _is_source_column(field: Field, roots: Iterable[Outline]) -> bool:
     """Return whether a field is a whole column of a table in each of these types."""
     versions = [None if root.siblings else parse_avro_version(root) for root in roots]
-    return all(
-        version is not None and version.name_column(field) and len(field.path.steps) == len(version.root) + 1
-        for version in versions
-    )
+    for version in versions:
+        # `__latest` compares the versions of other connectors only if they have the same name.
+        if version is None or not (version.is_change_event or version.is_from_debezium):
+            return False
+        is_whole_column = len(field.path.steps) == len(version.root) + 1
+        if version.name_column(field) is None or not is_whole_column:
+            return False
+    return True
 
 
 def _list_renamed(field: Field, names: Sequence[str], roots: Sequence[Outline]) -> list[str]:

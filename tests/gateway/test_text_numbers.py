@@ -89,7 +89,7 @@ async def test_a_view_and_its_cascade_keep_the_mark_of_a_copy(tmp_path):
         assert await select(client, "n > 1000", "v") == ["18446744073709551615"]
 
 
-async def test_a_replacement_derives_the_marks_anew(tmp_path):
+async def test_a_replacement_derives_the_marks_again(tmp_path):
     async with view_node(tmp_path) as one:
         await write_numbers(one)
         for columns, expected in (

@@ -184,11 +184,12 @@ class ChangeInspector:
             time_ms, offset, partition = chosen[key].newest
             event = Block(np.array([time_ms]), np.array([partition], np.int32), np.array([offset]))
             batch = self._fetch(event)
-            self._parsed[key], is_final = self._parse(batch)
+            version, is_final = self._parse(batch)
+            self._parsed[key] = version
             if not is_final:
                 self._missing_schema_count += 1
             elif cache:
-                column_count = 0 if (version := self._parsed[key]) is None else len(version.columns)
+                column_count = 0 if version is None else len(version.columns)
                 cache.put(("table version", key), (version,), _COLUMN_BYTES * (1 + column_count))
 
     def _read_newest(self) -> None:
@@ -230,7 +231,7 @@ class ChangeInspector:
         if outline is None or len(outline.roots) != 1:
             return None, kind is not None
         (root,) = outline.roots.values()
-        return parse_avro_version(root, self._registered.read_text(frame.schema_id).text), True
+        return parse_avro_version(root), True
 
     # Hints
 

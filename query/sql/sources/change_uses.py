@@ -113,7 +113,9 @@ def _find_complete_operands(operands: Sequence[Sequence[MissingColumn]]) -> set[
             run = []
             continue
         # Once every row has been sent again, no version has the former name.
-        is_former_name = position > 0 and not run and all(one.change.kind is ChangeKind.UNKNOWN for one in missing)
+        is_in_no_version = all(column.change.kind is ChangeKind.UNKNOWN for column in missing)
+        follows_complete_operand = position > 0 and not run
+        is_former_name = is_in_no_version and follows_complete_operand
         run.append(position)
         lacking_versions = {version for at in run for column in operands[at] for version in column.versions}
         for at in run:
