@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from store.records.batches import BatchHeader
-from store.records.digests import DigestTable, find_copies
+from store.records.digests import DigestTable, make_search
 
 CAPACITY_MIN: Final = 64
 MARKS_PER_WINDOW: Final = 64
@@ -50,7 +50,7 @@ class RecentRecords:
     """
 
     __slots__ = (
-        "_floor_offset", "_lookups", "_marks", "_memory", "_tables", "erasure_count", "eviction_count", "forgotten_ms",
+        "_floor_offset", "_marks", "_memory", "_search", "_tables", "erasure_count", "eviction_count", "forgotten_ms",
         "is_closed", "is_loading", "size_bytes", "unused_load_count", "window_ms",
     )  # fmt: skip
 
@@ -64,7 +64,7 @@ class RecentRecords:
         """How many loads in a row have ended before any batch was admitted."""
         self._memory = memory
         self._tables: list[DigestTable] = []
-        self._lookups: tuple[tuple[memoryview, int], ...] = ()
+        self._search = make_search(self._tables)
         self._marks: deque[ArrivalMark] = deque()
         self._floor_offset = 0
 
@@ -74,13 +74,13 @@ class RecentRecords:
         if marks and marks[0].last_ms + self.window_ms < now_ms:
             self.expire(now_ms)
         floor_offset = self._floor_offset if self._floor_offset > log_start else log_start
-        return find_copies(self._lookups, digests, floor_offset, base_offset)
+        return self._search(digests, floor_offset, base_offset)
 
     def add(self, digests: bytes, copies: bytes, header: BatchHeader, base_offset: int, now_ms: int) -> None:
         """Remember the records of a batch that has just been appended. `header` counts only those that it has kept."""
         end_offset = base_offset + header.last_offset_delta + 1
         tables, marks = self._tables, self._marks
-        if not tables or not tables[-1].has_room(header, base_offset):
+        if not tables or not tables[-1].has_room(header.record_count, end_offset):
             # A table for as many records as the window has keeps their number logarithmic, and then at two.
             wanted_count = max(CAPACITY_MIN, self._count_records())
             table = self._memory.allocate(base_offset, header.record_count, wanted_count)
@@ -158,5 +158,5 @@ class RecentRecords:
 
     def _set_tables(self, tables: list[DigestTable]) -> None:
         self._tables = tables
-        self._lookups = tuple(table.lookup for table in tables)
+        self._search = make_search(tables)
         self.size_bytes = sum(table.size_bytes for table in tables)

@@ -31,7 +31,7 @@
  * `hash_strings` read (store/model/dictionaries.py).
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
  * `plan_binary` lets `extract` and `read_documents` decode Avro and Protobuf (store/decoding/compiled_plans.py).
- * `digest_records`, `find_copies` and `add_digests` find repeated records (store/records/digests.py).
+ * `digest_records`, `make_search` and `add_digests` find repeated records (store/records/digests.py).
  * `format_rows` writes Arrow columns as JSON or CSV (gateway/http/python_rows.py).
  * `encode_data_rows` writes them as PostgreSQL's DataRow messages (gateway/postgres/rows.py).
  *
@@ -81,9 +81,9 @@ static PyMethodDef FUNCTIONS[] = {
     {"join", kernel_join, METH_VARARGS, NULL},
     {"find_text", kernel_find_text, METH_VARARGS, NULL},
     {"split", kernel_split, METH_VARARGS, NULL},
-    {"digest_records", kernel_digest_records, METH_VARARGS, NULL},
-    {"find_copies", kernel_find_copies, METH_VARARGS, NULL},
-    {"add_digests", kernel_add_digests, METH_VARARGS, NULL},
+    {"digest_records", (PyCFunction)(void (*)(void))kernel_digest_records, METH_FASTCALL, NULL},
+    {"make_search", kernel_make_search, METH_O, NULL},
+    {"add_digests", (PyCFunction)(void (*)(void))kernel_add_digests, METH_FASTCALL, NULL},
     {"format_rows", kernel_format_rows, METH_VARARGS, NULL},
     {"encode_data_rows", kernel_encode_data_rows, METH_VARARGS, NULL},
     {"find_points", kernel_find_points, METH_VARARGS, NULL},

@@ -91,32 +91,51 @@ static bool digest_all(Cursor from, Py_ssize_t count, int64_t base_ms, const uin
     return true;
 }
 
-PyObject *kernel_digest_records(PyObject *module, PyObject *args) {
-    Py_buffer payload;
-    Py_ssize_t count, key_bytes;
-    long long base_ms;
-    const uint8_t *key;
+/* Convert consecutive arguments. Most batches have one record, for which `PyArg_ParseTuple` costs more than the work. */
+static bool get_integers(PyObject *const *args, int count, int64_t *values) {
+    for (int i = 0; i < count; i++)
+        if ((values[i] = PyLong_AsLongLong(args[i])) == -1 && PyErr_Occurred()) return false;
+    return true;
+}
+
+PyObject *kernel_digest_records(PyObject *module, PyObject *const *args, Py_ssize_t arg_count) {
+    enum { START, STOP, COUNT, BASE_MS, NUMBERS };
+    int64_t numbers[NUMBERS];
+    Py_buffer view;
+    Py_ssize_t key_bytes;
+    char *key;
     (void)module;
-    if (!PyArg_ParseTuple(args, "y*nLy#:digest_records", &payload, &count, &base_ms, &key, &key_bytes)) return NULL;
+    if (arg_count != NUMBERS + 2) return PyErr_Format(PyExc_TypeError, "digest_records takes 6 arguments");
+    if (!get_integers(args + 1, NUMBERS, numbers) || PyBytes_AsStringAndSize(args[NUMBERS + 1], &key, &key_bytes) ||
+        PyObject_GetBuffer(args[0], &view, PyBUF_SIMPLE))
+        return NULL;
+    int64_t start = numbers[START], stop = numbers[STOP], count = numbers[COUNT];
+    bool is_valid = key_bytes == KEY_BYTES && 0 <= start && start <= stop && stop <= view.len && count >= 0 &&
+                    count <= (stop - start) / RECORD_BYTES_MIN;
     PyObject *digests = NULL;
-    bool is_valid = key_bytes == KEY_BYTES && count >= 0 && count <= payload.len / RECORD_BYTES_MIN;
     if (is_valid && (digests = PyBytes_FromStringAndSize(NULL, count * (Py_ssize_t)sizeof(Digest)))) {
-        Cursor from = {payload.buf, (const uint8_t *)payload.buf + payload.len};
+        Cursor from = {(const uint8_t *)view.buf + start, (const uint8_t *)view.buf + stop};
         uint8_t *to = (uint8_t *)PyBytes_AsString(digests);
-        PyThreadState *thread = payload.len > GIL_BYTES_MAX ? PyEval_SaveThread() : NULL;
-        is_valid = digest_all(from, count, base_ms, key, to);
+        PyThreadState *thread = stop - start > GIL_BYTES_MAX ? PyEval_SaveThread() : NULL;
+        is_valid = digest_all(from, count, numbers[BASE_MS], (const uint8_t *)key, to);
         if (thread) PyEval_RestoreThread(thread);
     }
-    PyBuffer_Release(&payload);
+    PyBuffer_Release(&view);
     if (is_valid) return digests;
     Py_XDECREF(digests);
     Py_RETURN_NONE;
 }
 
 typedef struct {
-    const char *bytes;
+    char *bytes;
     Py_ssize_t count;
 } Digests;
+
+static bool get_digests(PyObject *object, Digests *digests) {
+    if (PyBytes_AsStringAndSize(object, &digests->bytes, &digests->count)) return false;
+    digests->count /= (Py_ssize_t)sizeof(Digest);
+    return true;
+}
 
 static inline Digest get_digest(Digests digests, Py_ssize_t row) {
     Digest digest;
@@ -153,26 +172,53 @@ static bool get_slots(PyObject *object, Py_buffer *view) {
     return false;
 }
 
-/* Look up the rows that have no first copy yet in one table. Return how many were found, or -1 with an exception. */
-static Py_ssize_t search_table(PyObject *table, Digests digests, int64_t floor_offset, int64_t *copies) {
-    PyObject *object;
-    long long origin;
-    Py_buffer view;
-    if (!PyArg_ParseTuple(table, "OL", &object, &origin) || !get_slots(object, &view)) return -1;
-    uint64_t slot_count = (uint64_t)view.len / sizeof(Slot);
+typedef struct {
+    Slot *slots;
+    uint64_t slot_count;
+    int64_t origin;
+} Table;
+
+/* The tables of a window, side by side, so that a search visits no Python object. `views` keeps their slots alive. */
+typedef struct {
+    Py_ssize_t count;
+    Py_buffer *views;
+    Table tables[];
+} Search;
+
+static const char SEARCH_NAME[] = "digest search";
+
+static void free_search(Search *search) {
+    for (Py_ssize_t number = 0; number < search->count; number++) PyBuffer_Release(&search->views[number]);
+    PyMem_Free(search->views);
+    PyMem_Free(search);
+}
+
+static void free_search_capsule(PyObject *capsule) { free_search(PyCapsule_GetPointer(capsule, SEARCH_NAME)); }
+
+/* Look up the rows that have no first copy yet in one table. Return how many were found. */
+static Py_ssize_t search_table(Table table, Digests digests, int64_t floor_offset, int64_t *copies) {
     Py_ssize_t found_count = 0;
-    for (Py_ssize_t row = 0; row < PREFETCH_ROWS; row++) prefetch(view.buf, slot_count, digests, row);
+    for (Py_ssize_t row = 1; row < PREFETCH_ROWS; row++) prefetch(table.slots, table.slot_count, digests, row);
     for (Py_ssize_t row = 0; row < digests.count; row++) {
-        prefetch(view.buf, slot_count, digests, row + PREFETCH_ROWS);
-        const Slot *slot = copies[row] < 0 ? probe(view.buf, slot_count, get_digest(digests, row)) : NULL;
+        prefetch(table.slots, table.slot_count, digests, row + PREFETCH_ROWS);
+        const Slot *slot = copies[row] < 0 ? probe(table.slots, table.slot_count, get_digest(digests, row)) : NULL;
         uint64_t position = slot ? slot->rest & POSITION_MASK : FREE;
-        int64_t offset = (int64_t)((uint64_t)origin + position);
+        int64_t offset = (int64_t)((uint64_t)table.origin + position);
         if (position > 1 && offset >= floor_offset) { /* Position 1 is a record whose append was undone. */
             copies[row] = offset;
             found_count++;
         }
     }
-    PyBuffer_Release(&view);
+    return found_count;
+}
+
+static Py_ssize_t search_tables(const Search *search, Digests digests, int64_t floor_offset, int64_t *copies) {
+    const Table *end = search->tables + search->count;
+    Py_ssize_t found_count = 0;
+    /* The first row then waits for memory once, and not once for each table. */
+    for (const Table *table = search->tables; table < end; table++) prefetch(table->slots, table->slot_count, digests, 0);
+    for (const Table *table = search->tables; table < end; table++)
+        found_count += search_table(*table, digests, floor_offset, copies);
     return found_count;
 }
 
@@ -199,43 +245,65 @@ static Py_ssize_t search_batch(Digests digests, int64_t base_offset, int64_t *co
     return found_count;
 }
 
-PyObject *kernel_find_copies(PyObject *module, PyObject *args) {
-    PyObject *tables;
+static PyObject *find_copies(PyObject *capsule, PyObject *const *args, Py_ssize_t arg_count) {
+    enum { FLOOR_OFFSET, BASE_OFFSET, NUMBERS };
+    int64_t numbers[NUMBERS];
     Digests digests;
-    long long floor_offset, base_offset;
-    (void)module;
-    if (!PyArg_ParseTuple(args, "O!y#LL:find_copies", &PyTuple_Type, &tables, &digests.bytes, &digests.count,
-                          &floor_offset, &base_offset))
-        return NULL;
-    digests.count /= (Py_ssize_t)sizeof(Digest);
+    if (arg_count != NUMBERS + 1) return PyErr_Format(PyExc_TypeError, "find_copies takes 3 arguments");
+    if (!get_digests(args[0], &digests) || !get_integers(args + 1, NUMBERS, numbers)) return NULL;
     if (digests.count > INT32_MAX) return PyErr_NoMemory();
     int64_t *copies = allocate(digests.count + 1, sizeof(int64_t));
     if (!copies) return NULL;
     memset(copies, 0xFF, (size_t)digests.count * sizeof(int64_t));
-    Py_ssize_t total = 0, found_count = 0;
-    for (Py_ssize_t number = 0; found_count >= 0 && number < PyTuple_Size(tables); number++)
-        total += found_count = search_table(PyTuple_GetItem(tables, number), digests, floor_offset, copies);
-    if (found_count >= 0 && digests.count > 1) total += found_count = search_batch(digests, base_offset, copies);
+    const Search *search = PyCapsule_GetPointer(capsule, SEARCH_NAME);
+    Py_ssize_t stored_count = search_tables(search, digests, numbers[FLOOR_OFFSET], copies);
+    Py_ssize_t repeated_count = digests.count > 1 ? search_batch(digests, numbers[BASE_OFFSET], copies) : 0;
     PyObject *result = NULL;
-    if (found_count >= 0)
-        result = PyBytes_FromStringAndSize((const char *)copies, total ? digests.count * 8 : 0);
+    if (repeated_count >= 0)
+        result = PyBytes_FromStringAndSize((const char *)copies, stored_count + repeated_count ? digests.count * 8 : 0);
     PyMem_Free(copies);
     return result;
 }
 
-PyObject *kernel_add_digests(PyObject *module, PyObject *args) {
-    PyObject *object;
+/* Append the table of a `DigestTable.lookup`. Return false with an exception set if it is invalid. */
+static bool add_table(Search *search, PyObject *lookup) {
+    PyObject *slots;
+    long long origin;
+    Py_buffer *view = &search->views[search->count];
+    if (!PyArg_ParseTuple(lookup, "OL", &slots, &origin) || !get_slots(slots, view)) return false;
+    search->tables[search->count++] = (Table){view->buf, (uint64_t)view->len / sizeof(Slot), origin};
+    return true;
+}
+
+PyObject *kernel_make_search(PyObject *module, PyObject *lookups) {
+    static PyMethodDef FIND_COPIES = {"find_copies", (PyCFunction)(void (*)(void))find_copies, METH_FASTCALL, NULL};
+    (void)module;
+    Py_ssize_t count = PyTuple_Size(lookups);
+    Search *search = count < 0 ? NULL : allocate(1, sizeof(Search) + (size_t)count * sizeof(Table));
+    if (!search) return NULL;
+    bool is_valid = (search->views = allocate(count, sizeof(Py_buffer))) != NULL;
+    while (is_valid && search->count < count) is_valid = add_table(search, PyTuple_GetItem(lookups, search->count));
+    PyObject *capsule = is_valid ? PyCapsule_New(search, SEARCH_NAME, free_search_capsule) : NULL;
+    if (!capsule) {
+        free_search(search);
+        return NULL;
+    }
+    PyObject *function = PyCFunction_NewEx(&FIND_COPIES, capsule, NULL);
+    Py_DECREF(capsule);
+    return function;
+}
+
+PyObject *kernel_add_digests(PyObject *module, PyObject *const *args, Py_ssize_t arg_count) {
     Digests digests;
-    const char *copies;
+    char *copies;
     Py_ssize_t copies_bytes;
-    long long base_position;
+    int64_t base_position;
     Py_buffer view;
     (void)module;
-    if (!PyArg_ParseTuple(args, "Oy#y#L:add_digests", &object, &digests.bytes, &digests.count, &copies, &copies_bytes,
-                          &base_position) ||
-        !get_slots(object, &view))
+    if (arg_count != 4) return PyErr_Format(PyExc_TypeError, "add_digests takes 4 arguments");
+    if (!get_digests(args[1], &digests) || PyBytes_AsStringAndSize(args[2], &copies, &copies_bytes) ||
+        !get_integers(args + 3, 1, &base_position) || !get_slots(args[0], &view))
         return NULL;
-    digests.count /= (Py_ssize_t)sizeof(Digest);
     uint64_t slot_count = (uint64_t)view.len / sizeof(Slot);
     bool is_valid = copies_bytes == 0 || copies_bytes == digests.count * 8;
     Py_ssize_t added_count = 0;

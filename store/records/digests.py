@@ -16,8 +16,9 @@ import mmap
 import os
 import struct
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from hashlib import blake2b
 from typing import Final
 
@@ -28,6 +29,7 @@ from .. import kernel
 from ..errors import InvalidRecordError
 from .batches import (
     CODEC_MASK,
+    HEADER_BYTES,
     INFLATED_BYTES_MAX,
     LOG_APPEND_TIME,
     BatchHeader,
@@ -50,13 +52,26 @@ _POSITION_MASK: Final = (1 << 32) - 1
 _FREE: Final = 0
 _UNDONE: Final = 1
 _FIRST_POSITION: Final = 2
+_OFFSETS_MAX: Final = _POSITION_MASK + 1 - _FIRST_POSITION
 _LENGTHS: Final = struct.Struct("=qqq")
 _KEY: Final = os.urandom(16)
+
+Search = Callable[[bytes, int, int], bytes]
+"""Takes a batch's digests, a floor offset and the offset that the batch will get, and returns its copies.
+
+A record's first copy is in a table at or above the floor, or else earlier in its own batch.
+"""
 
 
 def digest_batch(batch: Buffer, header: BatchHeader, inflated_bytes_max: int = INFLATED_BYTES_MAX) -> bytes:
     """Return the digests of a valid batch's records. Raises as `locate_records` does."""
     if kernel.compiled is not None:
+        if not header.attributes & CODEC_MASK:
+            digests = kernel.compiled.digest_records(
+                batch, HEADER_BYTES, header.length_bytes, header.record_count, header.base_timestamp_ms, _KEY
+            )
+            if digests is not None:
+                return digests
         return _digest_payload(read_payload(batch, header, inflated_bytes_max), header)
     as_produced = header._replace(base_offset=0, attributes=header.attributes & ~LOG_APPEND_TIME)
     records = locate_records(batch, as_produced, inflated_bytes_max)
@@ -78,7 +93,9 @@ def bound_and_digest(
 
 def _digest_payload(payload: memoryview, header: BatchHeader) -> bytes:
     assert kernel.compiled is not None, "Only the kernel digests a payload."
-    digests = kernel.compiled.digest_records(payload, header.record_count, header.base_timestamp_ms, _KEY)
+    digests = kernel.compiled.digest_records(
+        payload, 0, len(payload), header.record_count, header.base_timestamp_ms, _KEY
+    )
     if digests is None:
         raise InvalidRecordError("A record of the batch is malformed.")
     return digests
@@ -123,15 +140,14 @@ class DigestTable:
         self.count = 0
         self._slots = _allocate_words(2 * (capacity * RECORD_BYTES // SLOT_BYTES + 1))
         self.lookup = self._slots.data, first_offset - _FIRST_POSITION
-        """The slots and the origin, for `find_copies`."""
+        """The slots and the origin, for `make_search`."""
 
     @property
     def size_bytes(self) -> int:
         return self._slots.nbytes
 
-    def has_room(self, header: BatchHeader, base_offset: int) -> bool:
-        last_position = base_offset + header.last_offset_delta - self.first_offset + _FIRST_POSITION
-        return self.count + header.record_count <= self.capacity and last_position <= _POSITION_MASK
+    def has_room(self, record_count: int, end_offset: int) -> bool:
+        return self.count + record_count <= self.capacity and end_offset - self.first_offset <= _OFFSETS_MAX
 
     def add(self, digests: bytes, copies: bytes, base_offset: int, end_offset: int) -> None:
         """Add the records of a batch that have no first copy. A digest that is known already gets the new offset."""
@@ -151,15 +167,15 @@ class DigestTable:
         self.end_offset = max(end_offset, self.first_offset)
 
 
-def find_copies(
-    lookups: tuple[tuple[memoryview, int], ...], digests: bytes, floor_offset: int, base_offset: int
-) -> bytes:
-    """Find each record's first copy: in a table at or above `floor_offset`, or else earlier in its own batch.
+def make_search(tables: Sequence[DigestTable]) -> Search:
+    """Return a search of these tables, which also finds the records that are added to them later."""
+    lookups = tuple(table.lookup for table in tables)
+    return partial(_find_copies, lookups) if kernel.compiled is None else kernel.compiled.make_search(lookups)
 
-    `lookups` has the `lookup` of each table, and `base_offset` is the offset that the batch will get.
-    """
-    if kernel.compiled is not None:
-        return kernel.compiled.find_copies(lookups, digests, floor_offset, base_offset)
+
+def _find_copies(
+    lookups: Sequence[tuple[memoryview, int]], digests: bytes, floor_offset: int, base_offset: int
+) -> bytes:
     copies: list[int] = []
     in_batch: dict[tuple[int, int], int] = {}
     for high, low, offset_delta in DIGEST.iter_unpack(digests):

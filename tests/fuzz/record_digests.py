@@ -13,7 +13,7 @@ import numpy as np
 from store.encoding.compression import Compression
 from store.errors import BatchError
 from store.records.batches import HEADER_BYTES, INFLATED_BYTES_MAX, build_plain, validate_batch
-from store.records.digests import DIGEST, DigestTable, bound_and_digest, find_copies
+from store.records.digests import DIGEST, DigestTable, bound_and_digest, make_search
 from tests.fuzz.produce_messages import INT64S, Copy, compare_twins, make_batch
 from tests.support.damage import damaged
 
@@ -29,7 +29,8 @@ def digest_differences(rng: random.Random, compiled: ModuleType, copy_exact: Cop
         payload = damaged(rng, _make_repetitive_batch(rng, Compression.NONE)[HEADER_BYTES:], 0)
         record_count = rng.choice((rng.randrange(9), rng.choice(INT64S)))
         key = bytes(rng.choice((16, 16, 16, 15)))
-        compiled.digest_records(copy_exact(payload), record_count, rng.choice(INT64S), key)
+        start, stop = (rng.choice((right, right, right + 1, *rng.choices(INT64S))) for right in (0, len(payload)))
+        compiled.digest_records(copy_exact(payload), start, stop, record_count, rng.choice(INT64S), key)
         _pass_invalid_tables(rng, compiled)
 
 
@@ -52,7 +53,7 @@ def _list_copies(batches: Sequence[memoryview]) -> list[object]:
             outcomes.append(type(error))
             continue
         base_offset = table.end_offset
-        copies = find_copies((table.lookup,), digests, 0, base_offset)
+        copies = make_search([table])(digests, 0, base_offset)
         table.add(digests, copies, base_offset, base_offset + header.record_count)
         outcomes.append(copies)
     return outcomes
@@ -70,4 +71,5 @@ def _pass_invalid_tables(rng: random.Random, compiled: ModuleType) -> None:
     with suppress(ValueError):
         compiled.add_digests(slots, digests, copies, rng.choice((2, *INT64S)))
     with suppress(ValueError):
-        compiled.find_copies(((slots, rng.choice(INT64S)),), digests, *rng.choices(INT64S, k=2))
+        lookups = ((np.zeros(4, np.uint64), 0), (slots, rng.choice(INT64S)))
+        compiled.make_search(lookups[rng.randrange(3) :])(digests, *rng.choices(INT64S, k=2))

@@ -18,7 +18,7 @@ from store.records.batches import (
     read_payload,
     stamp_append_time,
 )
-from store.records.digests import DIGEST, DigestTable, bound_and_digest, digest_batch, find_copies
+from store.records.digests import DIGEST, DigestTable, bound_and_digest, digest_batch, make_search
 
 WORD_MASK = (1 << 64) - 1
 
@@ -68,7 +68,26 @@ def test_a_table_of_many_megabytes_finds_and_undoes_records():
     table = DigestTable(10, 200_000)
     table.add(digests, b"", 10, 12)
     table.undo(11)
-    assert np.frombuffer(find_copies((table.lookup,), digests, 0, 11), np.int64).tolist() == [10, -1]
+    assert np.frombuffer(make_search([table])(digests, 0, 11), np.int64).tolist() == [10, -1]
+
+
+def test_a_search_finds_later_records_and_outlives_its_tables():
+    digests = digest_batch(*make_batch([(1, b"a", b"1")]))
+    table = DigestTable(10, 200_000)
+    search = make_search([DigestTable(0, 10), table])
+    assert search(digests, 0, 10) == b""
+    table.add(digests, b"", 10, 11)
+    del table
+    assert np.frombuffer(search(digests, 0, 11), np.int64).tolist() == [10]
+
+
+def test_a_table_has_room_for_the_offsets_that_it_can_store():
+    digests = digest_batch(*make_batch([(1, b"a", b"1")]))
+    table, last_offset = DigestTable(10, 5), 10 + 2**32 - 3
+    assert table.has_room(1, last_offset + 1)
+    assert not table.has_room(1, last_offset + 2)
+    table.add(digests, b"", last_offset, last_offset + 1)
+    assert np.frombuffer(make_search([table])(digests, 0, last_offset + 1), np.int64).tolist() == [last_offset]
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -85,9 +104,9 @@ def test_tables_find_the_copies_that_a_dictionary_finds(seed):
             stored[row] = stored[row] if is_known else offset
 
         digests = digest_batch(batch, header)
-        copies = find_copies(tuple(table.lookup for table in tables), digests, floor_offset, end_offset)
+        copies = make_search(tables)(digests, floor_offset, end_offset)
         assert np.frombuffer(copies, np.int64).tolist() == (expected if max(expected) >= 0 else [])
-        if not tables or not tables[-1].has_room(header, end_offset):
+        if not tables or not tables[-1].has_room(len(rows), end_offset + len(rows)):
             tables.append(DigestTable(end_offset, draw.choice((12, 100))))
         tables[-1].add(digests, copies, end_offset, end_offset + len(rows))
         end_offset += len(rows)
@@ -139,6 +158,7 @@ def test_the_kernel_computes_siphash_and_rejects_cut_records():
         batch, header = make_batch([(5, None, value)])
         payload = bytes(read_payload(batch, header, 1 << 20))
         message = struct.pack("<qqq", 5, -1, len(value)) + value + bytes(-len(value) % 8)
-        assert kernel.compiled.digest_records(payload, 1, 5, key)[:16] == compute_siphash(key, message, 1, 3)
-        for end in range(len(payload)):
-            assert kernel.compiled.digest_records(payload[:end], 1, 5, key) is None
+        digests = kernel.compiled.digest_records(payload, 0, len(payload), 1, 5, key)
+        assert digests[:16] == compute_siphash(key, message, 1, 3)
+        for stop in (*range(-1, len(payload)), len(payload) + 1):
+            assert kernel.compiled.digest_records(payload, 0, stop, 1, 5, key) is None
