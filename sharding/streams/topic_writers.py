@@ -1,7 +1,7 @@
 """Finds the writer schemas of a topic, to bind its attributes and to warn where they read only some of them.
 
-Manifests and live indexes list the writers of their events. Other records are sampled at both ends of the log, and
-runs from before data format 8 at both of theirs.
+Manifests and live indexes list the writers of their events. Other records are sampled at both ends of the log.
+Runs are sampled at both of theirs if they predate data format 8, or were written before one of their schemas arrived.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ import anyio.to_thread
 from store.decoding.attributes import AttributeDecoder
 from store.decoding.outlines import Writer
 from store.decoding.record_parts import ParsedRecords, RecordParts
-from store.decoding.schema_cache import SchemaId
+from store.decoding.schema_cache import SchemaId, SchemaKind
 from store.errors import StoreError
 from store.inspection.evolution_warnings import EvolutionWarning, find_evolution_warnings
 from store.inspection.field_binder import bind_schema, load_roots
@@ -50,7 +50,7 @@ class _TopicState:
     sealed: tuple[Sequence[SplitManifest], int, Sequence[Writer]] = (), 0, ()
     sampled: tuple[object, Sequence[Writer]] = None, ()
     compared: tuple[object, Sequence[EvolutionWarning]] = None, ()
-    unlisted: tuple[Sequence[HistoricSplit], Sequence[HistoricSplit]] = (), ()
+    unlisted: tuple[Sequence[HistoricSplit], object, Sequence[HistoricSplit]] = (), None, ()
     split_samples: dict[ManifestKey, Sequence[Writer]] = field(default_factory=dict[ManifestKey, Sequence[Writer]])
     split_retry_s: float = 0.0
 
@@ -132,7 +132,9 @@ class TopicWriters:
         by_name = {
             one
             for split, own in unlisted.items()
-            if split.is_evicted and split.manifest.column_definitions == schema.column_definitions
+            if split.is_evicted
+            and _lacks_writers(split.manifest)
+            and split.manifest.column_definitions == schema.column_definitions
             for one in own
         }
         if len(writers) < 2 and not by_name:
@@ -165,13 +167,16 @@ class TopicWriters:
     async def _sample_splits(
         self, local: LocalTopic, sampler: RecordSampler, span: TimeRange, columns: Collection[str] | None
     ) -> dict[HistoricSplit, Sequence[Writer]]:
-        """Return the sampled writers of the splits that list none. Only a query of an evicted one reads the bucket."""
+        """Return the sampled writers of the splits that omit some. Only a query of an evicted one reads the bucket."""
         state, loop = self._states.setdefault(local, _TopicState()), asyncio.get_running_loop()
-        if state.unlisted[0] is not (splits := local.history.splits):
-            state.unlisted = splits, [one for one in splits if _lacks_writers(one.manifest)]
-            keys = {one.manifest.key for one in state.unlisted[1]}
+        splits, kinds = local.history.splits, self._lookup.registered.kinds
+        if state.unlisted[0] is not splits or state.unlisted[1] is not kinds:
+            unlisted = [one for one in splits if _lacks_writers(one.manifest) or _missed_any(one.manifest, kinds)]
+            state.unlisted = splits, kinds, unlisted
+            # The other splits are sampled again, because more of their schemas may have arrived.
+            keys = {one.manifest.key for one in unlisted if _lacks_writers(one.manifest)}
             state.split_samples = {key: one for key, one in state.split_samples.items() if key in keys}
-        unlisted, samples = state.unlisted[1], state.split_samples
+        unlisted, samples = state.unlisted[2], state.split_samples
         if len(samples) < len(unlisted) and loop.time() >= state.split_retry_s:
             read = (one for one in unlisted if one.is_evicted and overlaps(one.span, span))
             reads_bucket = any(_may_have_nulls(one, columns) for one in read)
@@ -237,6 +242,11 @@ class TopicWriters:
 
 def _lacks_writers(manifest: SplitManifest) -> bool:
     return bool(manifest.attributes) and any(run.row_count and run.writers is None for run in manifest.runs)
+
+
+def _missed_any(manifest: SplitManifest, kinds: Mapping[SchemaId, SchemaKind]) -> bool:
+    """Return whether a split's attributes were decoded without a schema that is known now."""
+    return bool(manifest.attributes) and any(one in kinds for one in manifest.missing_schemas)
 
 
 def _may_have_nulls(split: HistoricSplit, columns: Collection[str] | None) -> bool:

@@ -77,6 +77,31 @@ async def test_only_a_declaration_changes_stored_rows_and_a_query_warns_about_it
         assert await total(client) == (8, [])
 
 
+async def test_a_query_warns_about_a_run_that_was_sealed_before_its_schema_arrived(tmp_path, monkeypatch):
+    is_sealed, fetch = asyncio.Event(), BuiltInSchemas.fetch
+
+    async def fetch_after_seal(schemas, schema_id):
+        await is_sealed.wait()
+        return await fetch(schemas, schema_id)
+
+    monkeypatch.setattr(BuiltInSchemas, "fetch", fetch_after_seal)
+    monkeypatch.setattr(schema_lookup, "BUILT_IN_WAIT_S", 0.01)
+    monkeypatch.setattr(schema_lookup, "WAIT_S", 0)
+    monkeypatch.setattr(merger, "_find_newest_outdated", lambda *_, **__: None)
+    async with open_node(tmp_path, monkeypatch) as client:
+        old_id = await client.register("t-value", OLD)
+        await append_final(client, prefix(old_id) + b"\x02")
+        stream = client.node.streams.get("t")
+        await stream.seal()
+        is_sealed.set()
+        new_id = await client.register("t-value", NEW)
+        await append_final(client, prefix(new_id) + b"\x02\x04")
+        found, (warning,) = await total(client)
+        assert (found, warning.cause) == (2, f"the field is absent in schema {old_id}, and n in schema {new_id}")
+        assert await total(client, span=TimeRange(first_ms=T0 + 1)) == (2, [])
+        assert [one.missing_schemas for one in stream._local.history.published] == [[old_id]]
+
+
 async def test_new_attributes_are_bound_to_the_subject_and_to_the_records(tmp_path, monkeypatch):
     async with open_node(tmp_path, monkeypatch) as client:
         await client.register("created-value", NEW)
