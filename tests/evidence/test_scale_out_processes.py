@@ -105,7 +105,7 @@ def steady_load(cluster: ProcessCluster) -> Iterator[Counter]:
         yield counter
         writer.is_stopping.set()
         writer.join()
-        wait_until(lambda: len(reader.positions) >= writer.sent, what="all records are consumed")
+        reader.wait_for_all(writer)
         wait_until(lambda: len(view_reader.positions) + len(late_reader.positions) >= writer.sent, what="all are final")
     finally:
         for client in clients:

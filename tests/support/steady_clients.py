@@ -5,6 +5,8 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, Producer
 
+from .polling import wait_until
+
 PARTITIONS = 6
 RATE_PAUSE_S = 0.002
 
@@ -107,3 +109,16 @@ class Reader(threading.Thread):
                 else:
                     self.positions[message.value()] = message.partition(), message.offset()
         self._consumer.close()
+
+    def wait_for_all(self, writer: Writer) -> None:
+        """Wait until all records of a stopped writer are read. A failure names the others, and both clients' errors."""
+        try:
+            wait_until(lambda: len(self.positions) >= writer.sent, what="all records are read")
+        except AssertionError as error:
+            missing = sorted(at for value, at in writer.positions.items() if value not in self.positions)
+            error.add_note(
+                f"{writer.sent} were sent, {len(writer.positions)} acknowledged, and {len(missing)} not read."
+            )
+            error.add_note(f"First unread partitions and offsets: {missing[:20]}")
+            error.add_note(f"Errors of the reader: {self.errors[:10]}, and of the writer: {writer.errors[:10]}")
+            raise

@@ -72,7 +72,7 @@ def test_clients_see_no_error_while_a_cluster_is_upgraded_node_by_node(cluster: 
         writer.is_stopping.set()
         writer.join(90)
         if not writer.errors:
-            wait_until(lambda: len(reader.positions) >= writer.sent, what="all records are read")
+            reader.wait_for_all(writer)
         reader.is_stopping.set()
         reader.join(60)
     assert (writer.errors, reader.errors) == ([], [])

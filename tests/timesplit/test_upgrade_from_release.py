@@ -147,7 +147,7 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
             writer.is_stopping.set()
             writer.join(90)
             if not writer.errors:
-                wait_until(lambda: len(reader.positions) >= writer.sent, what="all records are read")
+                reader.wait_for_all(writer)
             reader.is_stopping.set()
             reader.join(60)
         assert (writer.errors, reader.errors) == ([], [])
