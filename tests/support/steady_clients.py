@@ -9,6 +9,9 @@ from .polling import wait_until
 
 PARTITIONS = 6
 RATE_PAUSE_S = 0.002
+# If nodes restart faster than librdkafka reconnects, it believes that all are down, and bootstraps again. Release 2.16
+# can hang forever if a partition is just moving to another node at that moment.
+SHARED_SETTINGS = {"metadata.recovery.strategy": "none", "log_level": 0}
 
 
 class Writer(threading.Thread):
@@ -43,7 +46,7 @@ class Writer(threading.Thread):
                 "enable.idempotence": True,
                 "acks": "all",
                 "linger.ms": self.linger_ms,
-                "log_level": 0,
+                **SHARED_SETTINGS,
             }
         )
 
@@ -90,7 +93,7 @@ class Reader(threading.Thread):
                 "group.id": group,
                 "auto.offset.reset": "earliest",
                 "on_commit": self._on_commit,
-                "log_level": 0,
+                **SHARED_SETTINGS,
             }
         )
         self._consumer.subscribe([topic])
