@@ -50,9 +50,32 @@ class _TopicState:
     sealed: tuple[Sequence[SplitManifest], int, Sequence[Writer]] = (), 0, ()
     sampled: tuple[object, Sequence[Writer]] = None, ()
     compared: tuple[object, Sequence[EvolutionWarning]] = None, ()
-    unlisted: tuple[Sequence[HistoricSplit], object, Sequence[HistoricSplit]] = (), None, ()
+    unlisted: Sequence[HistoricSplit] = ()
+    """The splits whose manifests omit some writers. They were selected from `known_splits`, with `known_schemas`."""
+    known_splits: Sequence[HistoricSplit] = ()
+    known_schemas: Mapping[SchemaId, SchemaKind] | None = None
     split_samples: dict[ManifestKey, Sequence[Writer]] = field(default_factory=dict[ManifestKey, Sequence[Writer]])
     split_retry_s: float = 0.0
+
+    def update_unlisted(self, splits: Sequence[HistoricSplit], schemas: Mapping[SchemaId, SchemaKind]) -> None:
+        """Select the splits that need a sample, and keep only the samples that are still valid."""
+        has_new_schemas = schemas is not self.known_schemas
+        if splits is self.known_splits and not has_new_schemas:
+            return
+        unlisted: list[HistoricSplit] = []
+        valid_samples: dict[ManifestKey, Sequence[Writer]] = {}
+        for split in splits:
+            manifest = split.manifest
+            predates_schema = _predates_known_schema(manifest, schemas)
+            if not predates_schema and not _lacks_writers(manifest):
+                continue
+            unlisted.append(split)
+            # A new schema may decode records that an earlier sample could not.
+            is_outdated = predates_schema and has_new_schemas
+            if manifest.key in self.split_samples and not is_outdated:
+                valid_samples[manifest.key] = self.split_samples[manifest.key]
+        self.unlisted, self.split_samples = unlisted, valid_samples
+        self.known_splits, self.known_schemas = splits, schemas
 
 
 class TopicWriters:
@@ -169,14 +192,8 @@ class TopicWriters:
     ) -> dict[HistoricSplit, Sequence[Writer]]:
         """Return the sampled writers of the splits that omit some. Only a query of an evicted one reads the bucket."""
         state, loop = self._states.setdefault(local, _TopicState()), asyncio.get_running_loop()
-        splits, kinds = local.history.splits, self._lookup.registered.kinds
-        if state.unlisted[0] is not splits or state.unlisted[1] is not kinds:
-            unlisted = [one for one in splits if _lacks_writers(one.manifest) or _missed_any(one.manifest, kinds)]
-            state.unlisted = splits, kinds, unlisted
-            # The other splits are sampled again, because more of their schemas may have arrived.
-            keys = {one.manifest.key for one in unlisted if _lacks_writers(one.manifest)}
-            state.split_samples = {key: one for key, one in state.split_samples.items() if key in keys}
-        unlisted, samples = state.unlisted[2], state.split_samples
+        state.update_unlisted(local.history.splits, self._lookup.registered.kinds)
+        unlisted, samples = state.unlisted, state.split_samples
         if len(samples) < len(unlisted) and loop.time() >= state.split_retry_s:
             read = (one for one in unlisted if one.is_evicted and overlaps(one.span, span))
             reads_bucket = any(_may_have_nulls(one, columns) for one in read)
@@ -244,9 +261,11 @@ def _lacks_writers(manifest: SplitManifest) -> bool:
     return bool(manifest.attributes) and any(run.row_count and run.writers is None for run in manifest.runs)
 
 
-def _missed_any(manifest: SplitManifest, kinds: Mapping[SchemaId, SchemaKind]) -> bool:
+def _predates_known_schema(manifest: SplitManifest, schemas: Mapping[SchemaId, SchemaKind]) -> bool:
     """Return whether a split's attributes were decoded without a schema that is known now."""
-    return bool(manifest.attributes) and any(one in kinds for one in manifest.missing_schemas)
+    if not manifest.attributes:
+        return False
+    return any(schema_id in schemas for schema_id in manifest.missing_schemas)
 
 
 def _may_have_nulls(split: HistoricSplit, columns: Collection[str] | None) -> bool:
