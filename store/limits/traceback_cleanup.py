@@ -20,3 +20,9 @@ def release_locals_on_error() -> Generator[None]:
             traceback.clear_frames(cause.__traceback__)
             cause = cause.__context__
         raise
+
+
+def drop_traceback(error: Exception) -> Exception:
+    """Return the error without its traceback and causes, so that a frame which stores it forms no reference cycle."""
+    error.__cause__ = error.__context__ = None
+    return error.with_traceback(None)

@@ -6,6 +6,7 @@ from uuid import UUID
 from sharding.access.interfaces import Operation, ResourceType
 from sharding.api.topics import Topic, TopicAdminApi
 from sharding.errors import ForbiddenError, InvalidRequestError, TimedOutError
+from store.limits.traceback_cleanup import drop_traceback
 
 from ...wire.messages.delete_topics import (
     DeletableTopicResult,
@@ -61,6 +62,7 @@ async def handle(request: DeleteTopicsRequest, context: RequestContext) -> Delet
             count_mutations(context, topic.partition_count, STRICT_FROM)
         except EXPECTED_ERRORS as error:
             result.error_code, result.error_message = context.reject_change(error), format_error(error)
+            drop_traceback(error)  # It may be in `resolved`.
     return DeleteTopicsResponse(responses=[*results.values()])
 
 
@@ -77,7 +79,7 @@ def _resolve_topic(state: DeleteTopicState, context: RequestContext) -> Topic | 
         check_topic_or_cluster(context, Operation.DELETE, state.name)
         return node.topics.get(state.name)
     except EXPECTED_ERRORS as error:
-        return error
+        return drop_traceback(error)
 
 
 async def _delete(topic: Topic, topic_admin: TopicAdminApi, deadline_s: float) -> None:

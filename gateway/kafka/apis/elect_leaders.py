@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from sharding.access.interfaces import Operation
 from sharding.errors import ElectionNotNeededError, InvalidRequestError, TimedOutError
+from store.limits.traceback_cleanup import drop_traceback
 
 from ...wire.messages.elect_leaders import (
     ElectLeadersRequest,
@@ -62,7 +63,7 @@ async def _elect(request: ElectLeadersRequest, context: RequestContext) -> dict[
         try:
             get_stored_topic(context.node.topics, *partition)
         except EXPECTED_ERRORS as error:
-            outcomes[partition] = error
+            outcomes[partition] = drop_traceback(error)
         else:
             known.append(partition)
     is_unclean = request.election_type == UNCLEAN
