@@ -3,7 +3,7 @@
 from collections.abc import Generator
 from contextlib import contextmanager
 
-from query.materialized.statements import DropView, ViewStatement
+from query.materialized.definition.statements import DropView, ViewStatement
 from sharding.access.interfaces import Requester
 from sharding.errors import ForbiddenError, ShardingError
 from store.inspection.topic_warnings import TopicWarning

@@ -29,7 +29,7 @@ from gateway.http.parameters import (
     parse_latest_query,
     parse_seal_watermark_ms,
 )
-from query.materialized.statements import is_view_statement
+from query.materialized.definition.statements import is_view_statement
 from sharding.api.buffers import Ack, Flushed
 from sharding.api.consistency import ConsistencyLevel
 from sharding.api.streams import LeaseResult, SplitDescription, WatermarkDescription

@@ -8,7 +8,7 @@ from enum import StrEnum
 from itertools import islice
 from typing import Final
 
-from query.materialized.statements import DropView, ViewStatement, parse_view_statement
+from query.materialized.definition.statements import DropView, ViewStatement, parse_view_statement
 from query.sql.syntax.lexer import iter_tokens, tokenize
 
 from .errors import READ_ONLY_MESSAGE, PostgresError, SqlState

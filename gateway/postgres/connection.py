@@ -11,8 +11,8 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Final
 
+from query.materialized.definition.statements import DropView, ViewStatement
 from query.materialized.service import MaterializedViews
-from query.materialized.statements import DropView, ViewStatement
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.service import SqlService
 from sharding.access.interfaces import ANONYMOUS, WILDCARD, AccessApi, Operation, QuotaKey, Requester, ResourceType

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 import anyio.to_thread
 
 from query.batched_result import BatchedResult, UnsentWarnings
-from query.materialized.statements import ViewStatement
+from query.materialized.definition.statements import ViewStatement
 from query.sql.binding.parameter_types import ParameterType
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.binding.postgres.types import TEXT

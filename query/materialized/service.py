@@ -35,13 +35,13 @@ from ..sql.binding.postgres.dialect import PostgresDialect
 from ..sql.binding.table_names import TableResolver
 from ..sql.service import SqlService
 from ..sql.syntax.errors import reject_deep_statements
-from .dependents import describe_blocked
-from .scheduler import ViewScheduler
-from .statements import DIALECT_COMMENT, CreateView, DropView, ViewStatement
+from .definition.dependents import describe_blocked
+from .definition.statements import DIALECT_COMMENT, CreateView, DropView, ViewStatement
+from .steps.scheduler import ViewScheduler
 
 if TYPE_CHECKING:
-    from .declarations import FieldDeclarations
-    from .definitions import BuiltView
+    from .definition.declarations import FieldDeclarations
+    from .definition.definitions import BuiltView
 
 log = get_logger(__name__)
 
@@ -137,7 +137,7 @@ class MaterializedViews:
     async def _replace(
         self, view: Topic, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
     ) -> list[TopicWarning]:
-        from .replacements import apply_replacement, list_added_columns, plan_replacement, widen_dependents
+        from .definition.replacements import apply_replacement, list_added_columns, plan_replacement, widen_dependents
 
         admin, before = self._node.topic_admin, self._node.materialized.list_definitions()[view.name]
         self._authorize(requester, view.name, Operation.ALTER, Operation.WRITE)
@@ -185,9 +185,9 @@ class MaterializedViews:
         before: ViewDefinition | None = None,
     ) -> tuple[BuiltView, FieldDeclarations]:
         """Check a statement, and change nothing."""
-        from .declarations import FieldDeclarations
-        from .definitions import build_definition  # imports Arrow
-        from .replacements import check_windows
+        from .definition.declarations import FieldDeclarations
+        from .definition.definitions import build_definition  # imports Arrow
+        from .definition.replacements import check_windows
 
         delay_ms = _parse_delay_ms(statement.settings.get(DELAY, str(before.delay_ms if before else 0)))
         has_format_10 = await self._node.topic_admin.supports_format_10()

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Producer
 
 import timesplit
-from tests.query.materialized.test_declarations import produce
+from tests.query.materialized.definition.test_declarations import produce
 from tests.support.polling import wait_until
 from tests.support.postgres_listener import postgres_listener
 from tests.support.server_process import NodeProcess

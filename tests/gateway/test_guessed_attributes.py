@@ -12,10 +12,10 @@ from gateway.http.app import build_app
 from gateway.kafka.apis import alter_configs, describe_configs
 from gateway.kafka.configs import TOPIC as TOPIC_RESOURCE
 from gateway.wire.messages.alter_configs import AlterableConfig, AlterConfigsResource
-from query.materialized.replacements import follow_widening
+from query.materialized.definition.replacements import follow_widening
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.topics.configs import GUESSED, WIDENED
-from tests.query.materialized.test_declarations import compute, group, produce
+from tests.query.materialized.definition.test_declarations import compute, group, produce
 from tests.support.asgi import Client
 from tests.support.view_node import view_node
 

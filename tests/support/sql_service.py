@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from query.materialized.current_rows import compute_current
+from query.materialized.current.current_rows import compute_current
 from query.patterns.worker_pool import HistorySettings, HistoryWorkerPool
 from query.sql.engine.lifecycle import SqlEngine
 from query.sql.service import SqlService

@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 
 import pyarrow as pa
 
-from query.materialized.statements import parse_view_statement
-from query.materialized.step import Step
-from query.materialized.step_context import StepContext
+from query.materialized.definition.statements import parse_view_statement
+from query.materialized.steps.step import Step
+from query.materialized.steps.step_context import StepContext
 from query.patterns.service import CepQueryService
 from sharding.access.interfaces import ANONYMOUS, Requester
 from sharding.access.principals import parse_principal

@@ -7,7 +7,7 @@ from functools import partialmethod
 from textwrap import dedent
 
 import timesplit
-from query.materialized.scheduler import ViewScheduler
+from query.materialized.steps.scheduler import ViewScheduler
 from timesplit.assembly.sql_engine import USAGE_MARKER_NAME
 
 OWN_PACKAGES = {"timesplit", "gateway", "query", "cep", "sharding", "raft", "store", "oscompat"}
@@ -19,7 +19,7 @@ CLIENT_MODULES = (
     "gateway.http.part_sizes",
     "gateway.http.problems",
     "oscompat",
-    "query.materialized.statements",
+    "query.materialized.definition.statements",
     "query.patterns.errors",
     "query.sql.syntax",
     "query.time_json",

@@ -50,6 +50,6 @@ def _make_history_processes(settings: Settings) -> HistoryWorkerPool:
 
 
 async def _compute_current(node: Node, sql: SqlService, name: str, span: TimeRange, user: Requester | None) -> Overlay:
-    from query.materialized.current_rows import compute_current  # imports Arrow
+    from query.materialized.current.current_rows import compute_current  # imports Arrow
 
     return await compute_current(node, sql, name, span, user)

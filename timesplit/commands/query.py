@@ -72,6 +72,6 @@ def command(  # noqa: PLR0913 - one parameter per option
 
 
 def _is_change(text: str) -> bool:
-    from query.materialized.statements import is_view_statement  # imported lazily to keep startup fast
+    from query.materialized.definition.statements import is_view_statement  # imported lazily to keep startup fast
 
     return is_view_statement(text)

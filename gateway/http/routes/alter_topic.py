@@ -10,7 +10,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from query.materialized.dependents import describe_blocked
+from query.materialized.definition.dependents import describe_blocked
 from sharding.access.interfaces import Operation, ResourceType
 from sharding.api.node import NodeApi
 from sharding.services import alter_topic as altering

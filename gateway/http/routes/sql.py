@@ -11,8 +11,8 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
+from query.materialized.definition.statements import ViewStatement, parse_view_statement
 from query.materialized.service import MaterializedViews
-from query.materialized.statements import ViewStatement, parse_view_statement
 from query.sql.binding.result_schema import Parameters
 from query.sql.service import SqlService
 from query.sql.syntax.errors import SqlMissingError

@@ -15,7 +15,7 @@ import pytest
 from gateway.postgres.commands import parse_command
 from gateway.postgres.errors import PostgresError
 from gateway.postgres.text_format import format_local_timestamps
-from query.materialized.statements import parse_view_statement
+from query.materialized.definition.statements import parse_view_statement
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.syntax.constant_times import StatementInputs, fold_timestamp_us
 from store.errors import InvalidQueryError

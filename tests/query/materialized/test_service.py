@@ -5,8 +5,8 @@ import json
 import duckdb
 import pytest
 
-from query.materialized import runner
-from query.materialized.analyzer import UNSTABLE_FUNCTIONS
+from query.materialized.definition.analyzer import UNSTABLE_FUNCTIONS
+from query.materialized.steps import runner
 from query.sql.binding.statement import FORBIDDEN_FUNCTIONS
 from sharding.access.interfaces import CLUSTER_NAME, AclFilter, Operation, Principal, Requester, ResourceType
 from sharding.api.topics import NewTopic
@@ -20,7 +20,7 @@ from sharding.errors import (
 )
 from sharding.topics import materialized_rules
 from store.errors import InvalidQueryError
-from tests.query.materialized.test_step import RISES, ROWS
+from tests.query.materialized.steps.test_step import RISES, ROWS
 from tests.sharding.access.samples import acl
 from tests.support.view_node import START_MS, SUMS, view_node
 

@@ -15,8 +15,8 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from query.materialized import positions
 from query.materialized.errors import BlockedError
+from query.materialized.steps import positions
 from sharding.api.materialized import Tally
 from sharding.api.mirrors import MirrorLoad, MirrorMark, MirrorRequest
 from sharding.services.lookup_states import LookupState
@@ -24,8 +24,8 @@ from sharding.topics.configs import schema_configs
 from store.model.events import Record
 from store.model.schema import Schema
 from store.records.batches import encode_batch
-from tests.query.materialized.test_lookup_waits import mark_blocked
-from tests.query.materialized.test_step import seal
+from tests.query.materialized.steps.test_lookup_waits import mark_blocked
+from tests.query.materialized.steps.test_step import seal
 from tests.query.materialized.view_model import DEDUPLICATION, ROW, WINDOW, Row, Source, Table, View
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry

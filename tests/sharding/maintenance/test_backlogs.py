@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from query.materialized import runner
+from query.materialized.steps import runner
 from sharding.api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel
 from sharding.errors import IndexingError, NotLeaderError, TimedOutError
 from sharding.maintenance.memory_rules import MemoryState

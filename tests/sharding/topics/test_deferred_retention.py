@@ -8,7 +8,7 @@ from sharding.errors import InvalidConfigError
 from sharding.services.alter_topic import TopicChanges, alter_topic, apply_changes
 from sharding.topics.configs import DEFERRED_RETENTION, HISTORY_RETENTION
 from sharding.topics.deferred_retention import find_deferral_changes
-from tests.query.materialized.test_declarations import WEEK_MS, group, produce
+from tests.query.materialized.definition.test_declarations import WEEK_MS, group, produce
 from tests.support.view_node import view_node
 
 pytestmark = pytest.mark.virtual_time

@@ -5,9 +5,10 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from query.materialized import decisions, step_queries, step_sql
-from query.materialized.scheduler import ViewScheduler
-from query.materialized.source_reader import SourceReader
+from query.materialized import step_sql
+from query.materialized.steps import decisions, step_queries
+from query.materialized.steps.scheduler import ViewScheduler
+from query.materialized.steps.source_reader import SourceReader
 from sharding.api.cuts import TopicCut
 from sharding.services.materialized_views import MaterializedViewStore, ShardStepWriter
 from sharding.shards.commands.materialized import SetViewPosition
@@ -99,7 +100,7 @@ def retention_is_ignored() -> BugPatch:
 
 
 def no_owner_check() -> BugPatch:
-    return patch("query.materialized.scheduler.Requester", lambda *_: None)
+    return patch("query.materialized.steps.scheduler.Requester", lambda *_: None)
 
 
 def replacement_is_not_scheduled() -> BugPatch:

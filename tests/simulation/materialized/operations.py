@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 from pathlib import Path
 
-from query.materialized.statements import parse_view_statement
+from query.materialized.definition.statements import parse_view_statement
 from sharding.access.interfaces import (
     CLUSTER_NAME,
     AclFilter,

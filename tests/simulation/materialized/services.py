@@ -12,7 +12,7 @@ from unittest.mock import patch
 import duckdb
 import pyarrow as pa
 
-import query.materialized.runner  # noqa: F401 - the simulator must know all modules before a history begins
+import query.materialized.steps.runner  # noqa: F401 - the simulator must know all modules before a history begins
 from query.materialized.service import MaterializedViews
 from query.patterns.worker_session import QuerySession
 from query.sql.engine.databases import _open

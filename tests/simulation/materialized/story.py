@@ -37,10 +37,10 @@ from .views import VIEWS
 
 # The mean pause before each repetition of an operation.
 PAUSES_S = {"erase": 2.2, "revoke": 1.5, "replace": 1.8, "move": 2.0, "seal": 1.5, "backup": 1.8, "consume": 1.0}
-INTERVALS = {"query.materialized.runner": {"STEP_INTERVAL_S": 0.5, "POLL_S": 1.0, "RETRY_S_MIN": 0.1}}
+INTERVALS = {"query.materialized.steps.runner": {"STEP_INTERVAL_S": 0.5, "POLL_S": 1.0, "RETRY_S_MIN": 0.1}}
 # A step then aims at about three rows, and takes at most two stragglers.
-SMALL_BUDGETS = {"query.materialized.step_planner": {"TARGET_BYTES": 250, "STRAGGLERS_MAX": 2}}
-LARGE_WINDOWS = {"query.materialized.step_queries": {"STEP_BYTES_MAX": 150}}
+SMALL_BUDGETS = {"query.materialized.steps.step_planner": {"TARGET_BYTES": 250, "STRAGGLERS_MAX": 2}}
+LARGE_WINDOWS = {"query.materialized.steps.step_queries": {"STEP_BYTES_MAX": 150}}
 UPDATE_PAUSE_S = 0.5
 COMMIT_KILL_SHARE = 0.08
 RESTORED_S = 1.0

@@ -19,8 +19,8 @@ from sharding.cluster import format_version
 from sharding.errors import InvalidRequestError, InvalidTopicError
 from sharding.topics import materialized_rules
 from store.model.events import TIMESTAMP_MS_MIN, Record
-from tests.query.materialized.test_declarations import WEEK_MS, compute, group, produce
-from tests.query.materialized.test_lookups import NAMES, create_table, look_up
+from tests.query.materialized.definition.test_declarations import WEEK_MS, compute, group, produce
+from tests.query.materialized.steps.test_lookups import NAMES, create_table, look_up
 from tests.support.backup_nodes import backup_nodes
 from tests.support.last_release import FORMAT_7_RELEASE, export_last_release
 from tests.support.partitions import append_with_retry

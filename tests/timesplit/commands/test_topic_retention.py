@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 import timesplit
-from tests.query.materialized.test_declarations import WEEK_MS, group, produce
+from tests.query.materialized.definition.test_declarations import WEEK_MS, group, produce
 from tests.timesplit.backups.test_materialized import cluster
 from tests.timesplit.copies.test_topic_copy import copy
 from timesplit.commands import topics

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.gateway.http.routes.test_sql_materialized import serve
-from tests.query.materialized.test_column_gaps import add_columns
+from tests.query.materialized.definition.test_column_gaps import add_columns
 from tests.support.view_node import START_MS
 
 pytestmark = pytest.mark.virtual_time

@@ -6,7 +6,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from query.materialized.step_planner import StepBudget
+from query.materialized.steps.step_planner import StepBudget
 from sharding.api.topics import NewTopic
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.streams import warning_monitor

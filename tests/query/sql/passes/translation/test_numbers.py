@@ -8,7 +8,7 @@ import pytest
 
 from gateway.postgres.rows import encode_rows
 from gateway.postgres.statements import list_columns
-from query.materialized.statements import parse_view_statement
+from query.materialized.definition.statements import parse_view_statement
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.engine.process import SqlConnection
 from store.errors import InvalidQueryError

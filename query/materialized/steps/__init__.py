@@ -1,0 +1,1 @@
+"""The steps that fill a materialized view on its leader, and the position that they commit."""

@@ -1,0 +1,54 @@
+"""Stops a materialized view before it writes rows in which a guessed attribute differs from the undeclared field.
+
+The decoder counts none of these cases as a fault, so `fractions.py` cannot find them.
+"""
+
+from collections.abc import Container, Sequence
+
+from sharding.api.turns import VIEWS
+from store.errors import InvalidQueryError
+from store.inspection.topic_warnings import TopicWarning
+from store.model.events import ALL_TIME, TimeRange
+
+from ...sql.binding.bindings import HiddenName
+from ...sql.sources.fields.guess_losses import LOST_DIGITS
+from ...sql.sources.fields.widening import list_guessed_columns
+from ..definition.declarations import analyze_fields
+from ..definition.definitions import restore_dialect
+from ..errors import BlockedError
+from .step_context import StepContext
+
+
+async def check_guesses(context: StepContext, warnings: Sequence[TopicWarning], span: TimeRange) -> None:
+    """Check the records that a step's query has read. Raises: BlockedError."""
+    for warning in warnings:
+        if warning.cause == LOST_DIGITS:
+            raise BlockedError(warning.message)
+    topics = filter(None, map(context.node.topics.find, context.definition.topics))
+    guessed = {(topic.name, column) for topic in topics for column in list_guessed_columns(topic)}
+    if not guessed:
+        return
+    with context.sql.admission.open(VIEWS):
+        await _check_spellings(context, span, guessed)
+
+
+async def _check_spellings(context: StepContext, span: TimeRange, guessed: Container[tuple[str, str]]) -> None:
+    """Block once the records have `p`, if the query names `p` and CREATE has found only `P`."""
+    definition = context.definition
+    if context.respelled_names is None:
+        context.respelled_names = await _list_respelled(context)
+    names = [(topic, name) for topic, name in context.respelled_names if (topic, name.attribute) in guessed]
+    if not names:
+        return
+    spans = {topic: span if topic == definition.source else ALL_TIME for topic, _ in names}
+    try:
+        await context.sql.check_spellings(names, spans)
+    except InvalidQueryError as error:
+        raise BlockedError(f"Replace the query with CREATE OR REPLACE MATERIALIZED VIEW. {error}") from error
+
+
+async def _list_respelled(context: StepContext) -> list[tuple[str, HiddenName]]:
+    definition = context.definition
+    dialect = restore_dialect(definition)
+    analyzed = await analyze_fields(context.node, context.sql, definition.text, context.owner, dialect)
+    return [(analyzed.statement.tables[name.table], name) for name in analyzed.binding.hidden if name.attribute]
