@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 import numpy as np
 
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 
 from ..schema_memo import memoize_by_schema
 from ..strict_mode import check_warnings
@@ -65,14 +66,12 @@ class NonFiniteCounter:
             f" null, because {CAUSE}. To see such values, use the Arrow or Parquet format, or cast them to VARCHAR in"
             " SQL."
         )
-        warning = TopicWarning(
+        warning = make_warning(
+            WarningCode.NON_FINITE_RESULT,
             topic="",
-            problem="non_finite",
             columns=[*self._counts],
             count=self.count,
             total=self._row_count,
-            partition=-1,
-            offset=-1,
             cause=CAUSE,
             message=message,
         )

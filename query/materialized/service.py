@@ -29,7 +29,8 @@ from sharding.topics.configs import apply_config_changes, schema_configs
 from sharding.topics.materialized_rules import check_view_settings, find_limit_error
 from sharding.topics.text_numbers import mark_text_numbers
 from store.errors import InvalidQueryError
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 
 from ..sql.binding.postgres.dialect import PostgresDialect
 from ..sql.binding.table_names import TableResolver
@@ -232,12 +233,15 @@ class MaterializedViews:
 
 def _warn_blocked(view: str, change: str, messages: Iterable[str]) -> list[TopicWarning]:
     return [
-        TopicWarning(
-            topic=view, problem="blocked", count=0, total=0, partition=-1, offset=-1,
-            cause=f"a materialized view reads the {change} one", message=message, affects_result=False,
+        make_warning(
+            WarningCode.BLOCKED_DEPENDENT,
+            topic=view,
+            cause=f"a materialized view reads the {change} one",
+            message=message,
+            affects_result=False,
         )
         for message in messages
-    ]  # fmt: skip
+    ]
 
 
 def _select_topic_settings(statement: CreateView) -> dict[str, str]:

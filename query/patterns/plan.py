@@ -8,7 +8,8 @@ from cep.model.events import Attributes, Value
 from cep.model.patterns import MatchSoFar
 from cep.operators.operator import Operator
 from store.errors import InvalidQueryError
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.schema import AttributeType
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY
 
@@ -24,10 +25,7 @@ BUILTIN_COLUMNS: Final[Mapping[str, AttributeType]] = {
 }
 """The built-in columns that every event has in addition to its attributes."""
 _NEVER_TRUE: Final = "In a pattern, a comparison with null is never true. Write `is null` or `is not null` instead."
-# Released clients decode only the problems that they know.
-NULL_COMPARISON: Final = TopicWarning(
-    topic="", problem="mistyped", count=0, total=0, partition=-1, offset=-1, cause=_NEVER_TRUE, message=_NEVER_TRUE
-)
+NULL_COMPARISON: Final = make_warning(WarningCode.NULL_COMPARISON, topic="", cause=_NEVER_TRUE, message=_NEVER_TRUE)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,8 @@ filters, joins, groups or aggregates by the column silently omits those rows.
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery, Filter, iter_conditions
 from store.model.schema import Schema
@@ -54,15 +55,11 @@ class ViewGaps:
     def _make_warning(self, column: str, end_ms: int) -> TopicWarning:
         time = format_timestamp_ms(end_ms)
         cause = f"lacks values of {column!r} before {time}, because OR REPLACE added that column or its input"
-        return TopicWarning(
+        return make_warning(
+            WarningCode.VIEW_COLUMN_GAP,
             topic=self.view,
-            problem="missing",
             attribute=column,
             columns=[column],
-            count=0,
-            total=0,
-            partition=-1,
-            offset=-1,
             cause=f"the materialized view {cause}",
             message=f"The materialized view {self.view!r} {cause}. The query filters, joins, groups or aggregates by"
             f" it, so its result may be wrong. Read only later rows with WHERE _ts >= '{time}', over HTTP with"

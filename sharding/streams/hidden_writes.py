@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 
 from ..errors import OpenTransactionError
 from ..shards.shard_state import Chain
@@ -51,9 +52,9 @@ def list_transaction_warnings(name: str, chains: Mapping[int, Chain]) -> list[To
         if offset_count <= 0:
             continue
         transaction = _describe_oldest(name, partition, chain)
-        warning = TopicWarning(
+        warning = make_warning(
+            WarningCode.OPEN_TRANSACTION,
             topic=name,
-            problem="blocked",
             count=offset_count,
             total=offset_count,
             partition=partition,

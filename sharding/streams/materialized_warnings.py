@@ -2,7 +2,8 @@
 
 from msgspec.structs import astuple, replace
 
-from store.inspection.topic_warnings import Problem, TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.timestamps import format_timestamp_ms
 
@@ -16,45 +17,45 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
         " includes them in the windows that the source still has whole, unless the query or the joined rows have"
         " changed. Dropping and creating the views stores them, but loses the rows whose events have expired."
     )
-    faults: list[tuple[Problem, Tally, str, str]] = [
+    faults: list[tuple[WarningCode, Tally, str, str]] = [
         (
-            "missed",
+            WarningCode.VIEW_MISSED_EVENTS,
             position.missed,
             f"lacks {position.missed.count:,} of its source's events, which arrived after their rows were final",
             f"Replace it with a higher delay.ms to wait for such events. {inclusion}",
         ),
         (
-            "missed",
+            WarningCode.VIEW_INHERITED_MISSES,
             position.inherited,
             "has rows from another that had missed late events",
             inclusion,
         ),
         (
-            "skipped",
+            WarningCode.VIEW_SKIPPED_EVENTS,
             replace(position.gaps.add(*astuple(position.incomplete)), count=max(position.gaps.count, 1)),
             "may have missing or incomplete rows, because its source's events expired or were replaced or restored",
             "See skipped_before in information_schema.materialized_views.",
         ),
         (
-            "mistyped",
+            WarningCode.VIEW_FAULTY_INPUT,
             position.mistyped,
             "may have wrong rows, because its query warned of dropped or misread values, or of a faulty lookup table",
             "Run its query for that time to see the cause. After you have corrected that, drop and create it.",
         ),
         (
-            "non_finite",
+            WarningCode.VIEW_NON_FINITE,
             position.non_finite,
             f"has null for {position.non_finite.count:,} of its values, which were NaN or infinite",
             "Handle them in its query, for example with nullif() or isfinite().",
         ),
         (
-            "blocked",
+            WarningCode.VIEW_BLOCKED,
             Tally().add(int(position.is_blocked), position.complete_before_ms, TIMESTAMP_MS_MAX),
             "is blocked, and lacks newer rows",
             "See error in information_schema.materialized_views.",
         ),
         (
-            "catching_up",
+            WarningCode.VIEW_CATCHING_UP,
             Tally().add(
                 int(position.is_catching_up and not position.is_blocked), position.complete_before_ms, TIMESTAMP_MS_MAX
             ),
@@ -63,17 +64,15 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
         ),
     ]
     return [
-        TopicWarning(
+        make_warning(
+            code,
             topic=name,
-            problem=problem,
             count=tally.count,
             total=tally.count,
-            partition=-1,
-            offset=-1,
             cause=f"the materialized view {cause}",
             message=f"The materialized view {name!r} {cause}.{_describe_times(tally)} {advice}",
         )
-        for problem, tally, cause, advice in faults
+        for code, tally, cause, advice in faults
         if max(tally.first_ms, span.first_ms) < min(tally.end_ms, span.end_ms)
     ]
 
@@ -82,7 +81,7 @@ def warn_of_lagging_table(name: str, table: str) -> TopicWarning:
     """Return the warning for current rows that a step would not compute yet."""
     return _make_warning(
         name,
-        "catching_up",
+        WarningCode.VIEW_LOOKUP_BEHIND,
         f"waits for its lookup table {table!r}, which is behind",
         "The rows that it has not written yet may be wrong or incomplete. See waiting_for in"
         " information_schema.materialized_views.",
@@ -92,20 +91,18 @@ def warn_of_lagging_table(name: str, table: str) -> TopicWarning:
 def warn_of_far_events(name: str) -> TopicWarning:
     return _make_warning(
         name,
-        "skipped",
+        WarningCode.VIEW_FAR_EVENTS,
         "omits the events of its source whose times are after the year 9999",
         "Their producer may send microseconds instead of milliseconds. To exclude them, add _ts < '9999-01-01'.",
     )
 
 
-def _make_warning(name: str, problem: Problem, cause: str, advice: str) -> TopicWarning:
-    return TopicWarning(
+def _make_warning(name: str, code: WarningCode, cause: str, advice: str) -> TopicWarning:
+    return make_warning(
+        code,
         topic=name,
-        problem=problem,
         count=1,
         total=1,
-        partition=-1,
-        offset=-1,
         cause=f"the materialized view {cause}",
         message=f"The materialized view {name!r} {cause}. {advice}",
     )

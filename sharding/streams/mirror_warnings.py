@@ -5,7 +5,8 @@ A view's warnings name no other topic, because its reader may not be allowed to 
 
 from typing import Final
 
-from store.inspection.topic_warnings import Problem, TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.events import TimeRange
 from store.model.timestamps import format_timestamp_ms
 
@@ -39,7 +40,7 @@ def _warn_about_mirror(catalog: Catalog, topic: TopicRecord, now_ms: int, *, is_
             f" {problem.text} This warning ends when `timesplit mirror run` has caught up again, or when the topic is"
             " promoted."
         )
-        return _make_warning(topic, "blocked", "the mirror has stopped", message, affects_result=True)
+        return _make_warning(topic, WarningCode.MIRROR_STOPPED, "the mirror has stopped", message, affects_result=True)
     if is_final or not _is_behind(catalog, topic, now_ms):
         return None
     caught_up_ms = catalog.caught_up_ms.get(topic.topic_id)
@@ -51,7 +52,7 @@ def _warn_about_mirror(catalog: Catalog, topic: TopicRecord, now_ms: int, *, is_
         f"The mirror of topic {topic.name!r} {progress}, so Kafka may have newer records. Check that"
         " `timesplit mirror run` is running, and read its output."
     )
-    return _make_warning(topic, "catching_up", "the mirror is behind", message, affects_result=False)
+    return _make_warning(topic, WarningCode.MIRROR_BEHIND, "the mirror is behind", message, affects_result=False)
 
 
 def _warn_about_view(catalog: Catalog, view: TopicRecord, now_ms: int, *, is_final: bool) -> TopicWarning | None:
@@ -64,12 +65,16 @@ def _warn_about_view(catalog: Catalog, view: TopicRecord, now_ms: int, *, is_fin
         lacks_rows = not is_final and any(source.topic_id in catalog.mirror_problems for source in sources)
         cause = "depends on a mirror that has stopped"
         message = f"{subject} {cause}{', and may lack newer rows' if lacks_rows else ''}. {_VIEW_ADVICE}"
-        return _make_warning(view, "blocked", f"the materialized view {cause}", message, affects_result=lacks_rows)
+        return _make_warning(
+            view, WarningCode.MIRROR_STOPPED, f"the materialized view {cause}", message, affects_result=lacks_rows
+        )
     if is_final or not any(_is_behind(catalog, mirror, now_ms) for mirror in mirrors):
         return None
     cause = "depends on a mirror that is behind"
     message = f"{subject} {cause}. {_VIEW_ADVICE}"
-    return _make_warning(view, "catching_up", f"the materialized view {cause}", message, affects_result=False)
+    return _make_warning(
+        view, WarningCode.MIRROR_BEHIND, f"the materialized view {cause}", message, affects_result=False
+    )
 
 
 def _list_mirrors(catalog: Catalog, view: TopicRecord, *, has_lookups: bool) -> list[TopicRecord]:
@@ -97,16 +102,8 @@ def _is_behind(catalog: Catalog, mirror: TopicRecord, now_ms: int) -> bool:
 
 
 def _make_warning(
-    topic: TopicRecord, problem: Problem, cause: str, message: str, *, affects_result: bool
+    topic: TopicRecord, code: WarningCode, cause: str, message: str, *, affects_result: bool
 ) -> TopicWarning:
-    return TopicWarning(
-        topic=topic.name,
-        problem=problem,
-        count=1,
-        total=1,
-        partition=-1,
-        offset=-1,
-        cause=cause,
-        message=message,
-        affects_result=affects_result,
+    return make_warning(
+        code, topic=topic.name, count=1, total=1, cause=cause, message=message, affects_result=affects_result
     )

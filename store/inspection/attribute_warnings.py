@@ -24,8 +24,9 @@ from .documents import to_printable
 from .fault_reports import REPORTS, advise, choose_name, diagnose_fault, list_columns, name_subject, read_documents
 from .fix_commands import fix_command, topics_command
 from .samples import Sample
-from .topic_warnings import Problem, TopicWarning, format_share
+from .topic_warnings import TopicWarning, format_share, make_warning
 from .value_counts import Faults, ValueCounts, count_faults, list_decoded, map_fault_keys
+from .warning_codes import WarningCode
 
 MISSING_SHARE_MAX: Final = 0.5
 # A field that fewer records than this all lack may still be optional.
@@ -104,7 +105,7 @@ class _Inspector:
         has_values, rows = self.faults[name].missing < len(self._sample), _spread(is_missing, self._example_count)
         documents = read_documents(self._topic, self._schema, field.path, self._sample, rows)
         index, cause = diagnose(field, documents, has_values=has_values, taken=self._taken)
-        problem: Problem = "missing"
+        code = WarningCode.MISSING_FIELD
         advice, command = (
             f"To see the fields that the records have, run: {topics_command('propose', self._topic)}",
             None,
@@ -115,15 +116,15 @@ class _Inspector:
             if is_intended or count <= MISSING_SHARE_MAX * len(self._sample):
                 return None
             if has_values:
-                problem, advice = "sparse", "If the field is optional, nothing is wrong."
+                code, advice = WarningCode.SPARSE_FIELD, "If the field is optional, nothing is wrong."
             elif len(self._sample) < CONCLUSIVE_RECORDS_MIN:
-                problem = "sparse"
+                code = WarningCode.SPARSE_FIELD
         else:
             # A new path would lose the records that have the old one.
             key = choose_name(self._schema, cause.fix.path) if has_values else self._schema.key_of(name)
             if command := fix_command(self._topic, self._schema, key, cause.fix):
                 advice = f"To {'read it as a second attribute' if has_values else 'fix this'}, run: {command}"
-        warning = self._make_warning((problem, "is missing"), name, count, rows[index], cause.text, advice, command)
+        warning = self._make_warning((code, "is missing"), name, count, rows[index], cause.text, advice, command)
         # Null is the right value of a field that a record does not have in any form.
         return replace(warning, affects_result=cause.fix is not None or cause.kind is CauseKind.UNREADABLE)
 
@@ -134,12 +135,19 @@ class _Inspector:
         return layout.is_change if layout.stated is None else layout.stated.find_descendant(path.steps) is not None
 
     def _make_warning(  # noqa: PLR0913, PLR0917 - the parts of a warning
-        self, report: tuple[Problem, str], name: str, count: int, row: int, cause: str, advice: str, command: str | None
+        self,
+        report: tuple[WarningCode, str],
+        name: str,
+        count: int,
+        row: int,
+        cause: str,
+        advice: str,
+        command: str | None,
     ) -> TopicWarning:
-        (problem, state), (partition, record), text = report, self._sample.records[row], to_printable(cause)
-        return TopicWarning(
+        (code, state), (partition, record), text = report, self._sample.records[row], to_printable(cause)
+        return make_warning(
+            code,
             topic=self._topic,
-            problem=problem,
             attribute=name or None,
             columns=list_columns(self._schema, name),
             count=count,

@@ -20,8 +20,9 @@ from ..model.schema import Schema
 from .documents import to_printable
 from .field_binder import bind_field, change_branch, find_renamed_symbols, list_family, select_roots
 from .fix_commands import is_assignable, topics_command
-from .topic_warnings import Problem, TopicWarning
+from .topic_warnings import TopicWarning, make_warning
 from .value_counts import list_affected
+from .warning_codes import WarningCode
 
 LISTED_IDS_MAX: Final = 5
 _SOURCE_CHANGE: Final = "the source table has changed, so "
@@ -35,7 +36,7 @@ class EvolutionWarning(NamedTuple):
 
 
 class _Finding(NamedTuple):
-    problem: Problem
+    code: WarningCode
     state: str
     cause: str
     advice: str
@@ -211,8 +212,8 @@ def _compare(
     is_absence = bool(wrong) and not symbols and not any(new.is_found for _, _, new in wrong)
     if is_absence and _is_source_column(field, roots.values()):
         cause = _SOURCE_CHANGE + cause
-    problem = "mistyped" if is_type_change else "missing"
-    return _make_warning(topic, schema, column, affected, _Finding(problem, state, cause, advice, command), len(roots))
+    code = WarningCode.EVOLVED_TYPE if is_type_change else WarningCode.EVOLVED_FIELD
+    return _make_warning(topic, schema, column, affected, _Finding(code, state, cause, advice, command), len(roots))
 
 
 def _compare_contents(
@@ -235,22 +236,20 @@ def _compare_contents(
         "A `json` attribute keeps the names of each writer schema. To have one name in all versions, declare the inner"
         " field as an attribute of its own."
     )
-    finding = _Finding("mistyped", "contains earlier names of fields or enum symbols", cause, advice)
+    finding = _Finding(WarningCode.EVOLVED_CONTENTS, "contains earlier names of fields or enum symbols", cause, advice)
     return _make_warning(topic, schema, column, [*renames], finding, len(roots))
 
 
 def _make_warning(
     topic: str, schema: Schema, column: str, affected: Sequence[Writer], finding: _Finding, total: int
 ) -> EvolutionWarning:
-    warning = TopicWarning(
+    warning = make_warning(
+        finding.code,
         topic=topic,
-        problem=finding.problem,
         attribute=column,
         columns=list_affected(schema, [column]),
         count=len(affected),
         total=total,
-        partition=-1,
-        offset=-1,
         cause=finding.cause,
         command=finding.command,
         message=f"Attribute {column!r} {finding.state} in the records of topic {topic} that were written with"

@@ -17,18 +17,19 @@ from ..model.schema import Schema
 from .causes import Cause, CauseKind, Unreadable, diagnose, explain_mistyped
 from .fix_commands import LINE_FORMAT_OPTIONS, fix_command, topics_command
 from .samples import Sample
-from .topic_warnings import Problem, TopicWarning
+from .topic_warnings import TopicWarning
 from .value_counts import list_affected, list_decoded, list_value_columns
+from .warning_codes import WarningCode
 
-REPORTS: Final[Mapping[Fault, tuple[Problem, str]]] = {
-    Fault.MISTYPED: ("mistyped", "is null because of its type"),
-    Fault.UNREADABLE: ("unreadable", "is unreadable"),
-    Fault.MULTILINE: ("multiline", "has more than one line"),
-    Fault.PARENT: ("missing", "is null because a parent has another type"),
-    Fault.ENVELOPE: ("missing", "is null because Kafka Connect's envelope is switched on or off"),
-    Fault.WRONG_UNIT: ("wrong_unit", "seems to have the wrong unit"),
+REPORTS: Final[Mapping[Fault, tuple[WarningCode, str]]] = {
+    Fault.MISTYPED: (WarningCode.MISTYPED_VALUE, "is null because of its type"),
+    Fault.UNREADABLE: (WarningCode.UNREADABLE_VALUE, "is unreadable"),
+    Fault.MULTILINE: (WarningCode.MULTILINE_VALUE, "has more than one line"),
+    Fault.PARENT: (WarningCode.MISTYPED_PARENT, "is null because a parent has another type"),
+    Fault.ENVELOPE: (WarningCode.SWITCHED_ENVELOPE, "is null because Kafka Connect's envelope is switched on or off"),
+    Fault.WRONG_UNIT: (WarningCode.WRONG_UNIT, "seems to have the wrong unit"),
 }
-"""The problem of each fault, and the words that follow the subject of its message."""
+"""The code of each fault, and the words that follow the subject of its message."""
 
 _RAW: Final = "Read such records from _value, or limit _ts to a range without them."
 _ADVICE: Final = {

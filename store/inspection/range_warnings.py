@@ -9,8 +9,9 @@ from .attribute_warnings import UNIT_CHANGE_SHARE_MIN
 from .documents import to_printable
 from .fault_reports import REPORTS, advise, diagnose_fault, find_fault_key, list_columns, name_subject
 from .samples import Sample
-from .topic_warnings import TopicWarning, format_percent
+from .topic_warnings import TopicWarning, format_percent, make_warning
 from .value_counts import list_affected, list_sources
+from .warning_codes import WarningCode
 
 NOT_COUNTED: Final = "their types were not counted when they were stored"
 """The cause of unchecked records for which a materialized view takes shorter steps."""
@@ -88,7 +89,7 @@ def _make_warning(
     topic: str, schema: Schema, parts: Sequence[MistypedValues], total: int, sampled: TopicWarning | None
 ) -> TopicWarning:
     (fault, name), count = split_key(key := parts[0].key), sum(one.found_count for one in parts)
-    problem, state = REPORTS[fault]
+    code, state = REPORTS[fault]
     total = max(total, count)
     share = f"{count:,} of {total:,} records ({format_percent(count, total)})" if total > 1 else "the only record"
     bound = "" if all(one.is_complete for one in parts) else "at least "
@@ -105,9 +106,9 @@ def _make_warning(
             command = sampled.command if is_throughout or fault is Fault.MISTYPED else command
         advice = advise(schema, key, command)
         detail = f"At offset {example.offset} of partition {example.partition}: {example.cause}. {advice}"
-    return TopicWarning(
+    return make_warning(
+        code,
         topic=topic,
-        problem=problem,
         attribute=name or None,
         columns=list_columns(schema, name),
         count=count,
@@ -128,14 +129,10 @@ def warn_uncounted(topic: str, schema: Schema | None, columns: Collection[str] |
 
 
 def _make_unchecked_warning(topic: str, schema: Schema, names: Sequence[str], cause: str) -> TopicWarning:
-    return TopicWarning(
+    return make_warning(
+        WarningCode.UNCHECKED_VALUES,
         topic=topic,
-        problem="unchecked",
         columns=list_affected(schema, names),
-        count=0,
-        total=0,
-        partition=-1,
-        offset=-1,
         cause=cause,
         message=f"Some records in the queried range of topic {topic} have not been checked for unusable values"
         f" in {', '.join(map(repr, names))}, because {cause}. Such values would be null. A later query gets further,"

@@ -16,7 +16,8 @@ from .fix_commands import POINT_TIME, choose_time_format, copy_command, topics_c
 from .proposal import propose_time
 from .samples import Sample
 from .time_survey import TimeSurvey
-from .topic_warnings import TopicWarning, format_share
+from .topic_warnings import TopicWarning, format_share, make_warning
+from .warning_codes import WarningCode
 
 UNUSABLE_SHARE_MAX: Final = 0.01
 EXAMPLES_MAX: Final = 20
@@ -73,9 +74,9 @@ class TimeInspector:
         row, cause, options = self._diagnose(is_faulty, is_all=count == total)
         partition, record = self._sample.records[row]
         command = topics_command("alter", topic, options) if options else None
-        return TopicWarning(
+        return make_warning(
+            WarningCode.UNUSABLE_EVENT_TIME,
             topic=topic,
-            problem="event_time",
             count=count,
             total=total,
             partition=partition,
@@ -97,9 +98,9 @@ class TimeInspector:
         stored, actual = (np.datetime64(int(one), "ms") for one in (record.timestamp_ms, self._times[row]))
         cause = to_printable(f"{_MISTIMED} {stored}Z, but {path} is {actual}Z")
         command = copy_command(topic, path, None if self._format is None else self._format.value)
-        return TopicWarning(
+        return make_warning(
+            WarningCode.DIFFERENT_EVENT_TIME,
             topic=topic,
-            problem="event_time",
             count=len(rows),
             total=total,
             partition=partition,

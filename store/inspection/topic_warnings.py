@@ -1,20 +1,21 @@
 """The warnings that queries, commands and the console show about a topic's records."""
 
 from collections.abc import Iterable, Sequence
-from typing import Final, Literal
+from typing import Final
 
 import msgspec
 
-METADATA_KEY: Final = "warnings"
+from .warning_codes import Problem, WarningCode
 
-Problem = Literal[
-    "mistyped", "unchecked", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time", "non_finite",
-    "missed", "skipped", "blocked", "catching_up",
-]  # fmt: skip
+METADATA_KEY: Final = "warnings"
+UNSPECIFIED: Final = "unspecified"
+"""The code of a warning from a node with data format 10, which sends none."""
 
 
 class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):
     """A problem that `count` of `total` examined records have, such as the one at `partition` and `offset`.
+
+    `code` identifies the cause, and is stable. `problem` is the coarser kind of that cause.
 
     `attribute` is null if the problem is not that of one attribute. `columns` lists the affected columns, including
     computed ones, and is empty if every query is affected. `command` fixes the problem, and is null if only the
@@ -30,6 +31,7 @@ class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):
 
     topic: str
     problem: Problem
+    code: str = UNSPECIFIED
     attribute: str | None = None
     columns: Sequence[str] = ()
     count: int
@@ -48,6 +50,39 @@ class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):
 
     def to_advice(self) -> "TopicWarning":
         return msgspec.structs.replace(self, affects_result=False)
+
+
+def make_warning(  # noqa: PLR0913 - the parts of a warning
+    code: WarningCode,
+    *,
+    topic: str,
+    cause: str,
+    message: str,
+    attribute: str | None = None,
+    columns: Sequence[str] = (),
+    count: int = 0,
+    total: int = 0,
+    partition: int = -1,
+    offset: int = -1,
+    command: str | None = None,
+    affects_result: bool = True,
+) -> TopicWarning:
+    """Return a warning whose problem is that of its code. By default, it counts no records and has no example."""
+    return TopicWarning(
+        topic=topic,
+        problem=code.problem,
+        code=code.text,
+        attribute=attribute,
+        columns=columns,
+        count=count,
+        total=total,
+        partition=partition,
+        offset=offset,
+        cause=cause,
+        command=command,
+        message=message,
+        affects_result=affects_result,
+    )
 
 
 def select_warnings(warnings: Sequence[TopicWarning], columns: Iterable[str] | None) -> list[TopicWarning]:

@@ -24,7 +24,8 @@ from sharding.topics.guessed_attributes import mark_guessed, mark_summed
 from sharding.topics.history_limits import FOLLOWS_RECORDS, compute_default_history_ms, compute_history_limits
 from store.errors import InvalidQueryError, InvalidSchemaError
 from store.inspection.fix_commands import declare, topics_command
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.fields import AttributeType
 from store.model.schema import alter_schema, list_unbound
 
@@ -219,7 +220,12 @@ class FieldDeclarations:
                     sentences.append(f"Its history follows retention.ms. To keep it forever, run: {command}")
             if not sentences:
                 continue
-            yield TopicWarning(
-                topic=name, problem="missing", columns=[*declared], count=0, total=0, partition=-1, offset=-1,
-                cause=cause, command=command, message=" ".join(sentences), affects_result=False,
-            )  # fmt: skip
+            yield make_warning(
+                WarningCode.DECLARED_ATTRIBUTES,
+                topic=name,
+                columns=[*declared],
+                cause=cause,
+                command=command,
+                message=" ".join(sentences),
+                affects_result=False,
+            )

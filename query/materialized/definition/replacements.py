@@ -19,7 +19,8 @@ from sharding.streams.runs.retention import HistoryBounds
 from sharding.topics.configs import TEXT_NUMBERS, parse_topic_schema, schema_configs
 from sharding.topics.text_numbers import mark_text_numbers
 from store.errors import InvalidQueryError, StoreError
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.declarations import Declaration
 from store.model.events import TIMESTAMP_MS_MIN
 from store.model.field_paths import FieldPath
@@ -137,14 +138,18 @@ def list_added_columns(node: NodeApi, view: str, before: ViewDefinition) -> list
     """Report from when the columns that a replacement has added have values, unless all rows will have them."""
     gaps = node.materialized.list_definitions().get(view, before).query.column_gaps
     return [
-        TopicWarning(
-            topic=view, problem="missing", columns=[name], count=0, total=0, partition=-1, offset=-1,
-            cause=f"added {name}", affects_result=False,
+        make_warning(
+            WarningCode.ADDED_COLUMN,
+            topic=view,
+            columns=[name],
+            cause=f"added {name}",
+            affects_result=False,
             message=f"The new column {name!r} has values from {format_timestamp_ms(ranges[-1][1])} on, and is null in"
             f" earlier rows. To recompute them from what the source still has, drop {view!r} and create it again.",
         )
-        for name, ranges in gaps.items() if name not in before.query.columns
-    ]  # fmt: skip
+        for name, ranges in gaps.items()
+        if name not in before.query.columns
+    ]
 
 
 async def _carry_gaps(node: NodeApi, view: Topic, old: StepQuery, after: ViewDefinition) -> ViewDefinition:

@@ -25,7 +25,8 @@ from sharding.services.stream_access import open_stream
 from sharding.topics.configs import is_compacted, is_restoring
 from store.errors import StoreError
 from store.inspection.fix_commands import topics_command
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 
 from ...sql.binding.table_names import LATEST_SUFFIX
 from ...sql.service import SqlService
@@ -81,13 +82,9 @@ async def list_notices(node: NodeApi, definition: ViewDefinition) -> list[TopicW
                 f" keep them, run: {command}"
             )
         if parts:
-            notice = TopicWarning(
+            notice = make_warning(
+                WarningCode.EXPIRING_LOOKUP_TABLE,
                 topic=one.name,
-                problem="unchecked",
-                count=0,
-                total=0,
-                partition=-1,
-                offset=-1,
                 cause="retention removes the rows of a lookup table",
                 command=command,
                 message=" ".join(parts),

@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 from enum import Flag, auto
 from typing import TYPE_CHECKING, Final
 
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.schema import Schema
 from store.query.planner import ScanPlan
 
@@ -110,17 +111,15 @@ class Draft:
             return True
         return self.fields is not None and column.stored.name in self.fields.get_fields(column.table)
 
-    def warn(self, table: str, column: str, cause: str, message: str, *, affects_result: bool = True) -> None:
+    def warn(
+        self, code: WarningCode, table: str, column: str, cause: str, message: str, *, affects_result: bool = True
+    ) -> None:
         """`table` and `column` are empty for a warning about the statement itself."""
-        warning = TopicWarning(
+        warning = make_warning(
+            code,
             topic=self.statement.tables.get(table, ""),
-            problem="mistyped",
             attribute=column or None,
             columns=[column] if column else [],
-            count=0,
-            total=0,
-            partition=-1,
-            offset=-1,
             cause=cause,
             message=message,
             affects_result=affects_result,

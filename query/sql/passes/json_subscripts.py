@@ -7,6 +7,7 @@ it is an error.
 from typing import Final
 
 from store.errors import InvalidQueryError
+from store.inspection.warning_codes import WarningCode
 from store.model.schema import AttributeType
 
 from ..binding.bindings import Binding, Column
@@ -40,7 +41,7 @@ def check_subscripts(draft: Draft) -> bool:
         )
         if draft.purpose is Purpose.DEFINE or (draft.fields is not None and stored in draft.fields.get_fields(table)):
             raise InvalidQueryError(message)
-        draft.warn(table, stored, cause, message)
+        draft.warn(WarningCode.JSON_AS_TEXT, table, stored, cause, message)
     return False
 
 

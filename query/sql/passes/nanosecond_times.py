@@ -21,6 +21,7 @@ from itertools import chain
 from typing import Final
 
 from store.errors import InvalidQueryError
+from store.inspection.warning_codes import WarningCode
 from store.limits.nonblocking import before_long_work
 from store.model.schema import AttributeType
 
@@ -85,7 +86,13 @@ def admit_far_times(draft: Draft) -> bool:
             if (field := fields.get_fields(table).get(name)) and field.column_type is AttributeType.TIMESTAMP_NS:
                 changed += list_alike(use)
                 cause = f"{name} is combined with a time outside the years 1677 to 2262, so it loses its nanoseconds"
-                draft.warn(table, name, cause, f"The field {cause}. To keep them, use 'infinity' or '-infinity'.")
+                draft.warn(
+                    WarningCode.LOST_NANOSECONDS,
+                    table,
+                    name,
+                    cause,
+                    f"The field {cause}. To keep them, use 'infinity' or '-infinity'.",
+                )
     for one in changed:
         wrap(one, partial(make_cast, type_name="TIMESTAMPTZ"))
     return bool(changed)

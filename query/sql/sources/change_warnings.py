@@ -5,7 +5,8 @@ from typing import Final
 from store.decoding.change_marks import PLACEHOLDER
 from store.inspection.column_changes import ChangeKind, ColumnChange
 from store.inspection.documents import to_printable
-from store.inspection.topic_warnings import Problem, TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.field_paths import FieldPath, Step
 
 from ..binding.table_names import LATEST_SUFFIX
@@ -41,7 +42,9 @@ def describe_missing(
         reason = "The source table no longer has that column, or it is generated, so that only a snapshot has it."
         remedy = f"Omit or compute it. If it was renamed, read coalesce(NEW_NAME, {name_field(change.name)})."
     state = f"lacks the column {change.name!r}"
-    return _make_warning(inspector, "missing", column, rows, SOURCE_CHANGED, state, f"{reason} {remedy}")
+    return _make_warning(
+        inspector, WarningCode.CHANGED_SOURCE_TABLE, column, rows, SOURCE_CHANGED, state, f"{reason} {remedy}"
+    )
 
 
 def describe_placeholders(inspector: ChangeInspector, column: str, rows: AffectedRows) -> TopicWarning:
@@ -51,7 +54,7 @@ def describe_placeholders(inspector: ChangeInspector, column: str, rows: Affecte
         "PostgreSQL does not log a large value that an update leaves unchanged. Run ALTER TABLE ... REPLICA IDENTITY"
         f" FULL on the source table, and then {_RESEND}."
     )
-    return _make_warning(inspector, "missing", column, rows, cause, state, advice)
+    return _make_warning(inspector, WarningCode.UNAVAILABLE_VALUE, column, rows, cause, state, advice)
 
 
 def describe_deletion_events(inspector: ChangeInspector, op_field: str, rows: AffectedRows) -> TopicWarning:
@@ -61,12 +64,12 @@ def describe_deletion_events(inspector: ChangeInspector, op_field: str, rows: Af
         f"No tombstone has followed, so the result includes it. Add WHERE {op_field} <> 'd'. For later deletions, set"
         " the connector's tombstones.on.delete=true."
     )
-    return _make_warning(inspector, "unchecked", None, rows, cause, state, advice)
+    return _make_warning(inspector, WarningCode.MISSING_TOMBSTONE, None, rows, cause, state, advice)
 
 
 def _make_warning(  # noqa: PLR0913, PLR0917 - the parts of a warning
     inspector: ChangeInspector,
-    problem: Problem,
+    code: WarningCode,
     column: str | None,
     rows: AffectedRows,
     cause: str,
@@ -78,9 +81,9 @@ def _make_warning(  # noqa: PLR0913, PLR0917 - the parts of a warning
         f"{inspector.topic}{LATEST_SUFFIX} {state} in {rows.row_count:,} of {inspector.row_count:,} rows, such as"
         f" the one at offset {offset} of partition {partition}. {advice}"
     )
-    return TopicWarning(
+    return make_warning(
+        code,
         topic=inspector.topic,
-        problem=problem,
         attribute=column,
         columns=[] if column is None else [column],
         count=rows.row_count,

@@ -9,7 +9,8 @@ from functools import lru_cache
 from typing import Final
 
 from sharding.api.node import NodeApi
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 
 from ..syntax.byte_texts import has_conversion
 
@@ -47,13 +48,9 @@ def _has_escaping_cast(template: str) -> bool:
 
 
 def _make_advice(view: str) -> TopicWarning:
-    return TopicWarning(
+    return make_warning(
+        WarningCode.VIEW_ESCAPED_BYTES,
         topic=view,
-        problem="unchecked",
-        count=0,
-        total=0,
-        partition=-1,
-        offset=-1,
         cause="the materialized view casts bytes to text with escapes",
         message=f"The materialized view {view!r} was created by an earlier release, and casts a key, a value or a"
         r" header to text with escapes, so that 'Köln' becomes 'K\xC3\xB6ln'. To get UTF-8 in new rows, run CREATE OR"

@@ -12,7 +12,8 @@ from sharding.api.streams import StreamSnapshot, WriterSchemas
 from sharding.errors import SchemaUnavailableError, ShardingError
 from sharding.topics.configs import is_compacted, skipped_schemas
 from store.errors import RegistryAwayError
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.events import TIMESTAMP_MS_MIN
 from store.model.queries import AnyOf, Filter
 from store.query.key_scan import KeyFacts
@@ -109,23 +110,29 @@ async def find_latest_warnings(  # noqa: PLR0913 - a choice and its statement
     ):
         cause = "its keys have different schemas, and are compared as bytes"
         advice = "If the key's type has changed, delete the topic and take a new snapshot."
-        warnings.append(_describe_stale(topic, one, cause, advice))
+        warnings.append(_describe_stale(WarningCode.MIXED_KEY_SCHEMAS, topic, one, cause, advice))
     elif one.facts.has_mixed_forms and (spelled := await _find_spellings(one, schemas, executor)).key_count:
         advice = f"Give all producers the same key serializer, and {_REWRITE}."
-        warnings.append(_describe_stale(topic, one, "keys have several spellings", advice, spelled))
+        warnings.append(
+            _describe_stale(WarningCode.MIXED_KEY_SPELLINGS, topic, one, "keys have several spellings", advice, spelled)
+        )
     if one.spread.key_count:
         advice = (
             f"Give all producers the same partitioner (in librdkafka, partitioner=murmur2_random), and {_REWRITE}."
             " To delete such a key, send a tombstone to each of its partitions."
         )
-        warnings.append(_describe_stale(topic, one, "keys are in several partitions", advice, one.spread))
+        warnings.append(
+            _describe_stale(
+                WarningCode.SCATTERED_KEYS, topic, one, "keys are in several partitions", advice, one.spread
+            )
+        )
     if first_ms < (intact_ms := await _find_intact_ms(node, topic, snapshot, now_ms)):
         warnings.append(_describe_expired(topic, one, now_ms - intact_ms))
     # The last window or match of a key does not claim to be the key's current state.
     if topic in views and views[topic].query.kind in {QueryKind.ROW, QueryKind.DEDUPLICATION}:
         cause = "a materialized view passes on neither tombstones nor the updates that its query omits"
         advice = "For the current rows, query __latest of the original topic."
-        warnings.append(_describe_stale(topic, one, cause, advice))
+        warnings.append(_describe_stale(WarningCode.LATEST_OF_VIEW, topic, one, cause, advice))
     return warnings
 
 
@@ -185,17 +192,17 @@ def _describe_expired(topic: str, found: LatestRecords, age_ms: int) -> TopicWar
         f"For the keys that have changed since then, add _ts >= now() - to_milliseconds({age_ms}). To keep all keys,"
         f" {_REWRITE} with cleanup.policy=compact."
     )
-    return _describe_stale(topic, found, EXPIRED, advice)
+    return _describe_stale(WarningCode.EXPIRED_KEYS, topic, found, EXPIRED, advice)
 
 
 def _describe_stale(
-    topic: str, found: LatestRecords, cause: str, advice: str, conflicts: Conflicts | None = None
+    code: WarningCode, topic: str, found: LatestRecords, cause: str, advice: str, conflicts: Conflicts | None = None
 ) -> TopicWarning:
     count, (partition, offset) = conflicts or Conflicts(found.facts.read_count)
     keys = f": {count:,} in all, such as the one at offset {offset} of partition {partition}" if conflicts else ""
-    return TopicWarning(
+    return make_warning(
+        code,
         topic=topic,
-        problem="unchecked",
         count=count,
         total=found.facts.read_count,
         partition=partition,
@@ -207,9 +214,9 @@ def _describe_stale(
 
 def _describe_keyless(topic: str, found: KeyFacts) -> TopicWarning:
     partition, offset = found.keyless_at
-    return TopicWarning(
+    return make_warning(
+        WarningCode.KEYLESS_RECORDS,
         topic=topic,
-        problem="missing",
         count=found.keyless_count,
         total=found.read_count,
         partition=partition,

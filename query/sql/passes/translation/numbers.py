@@ -5,6 +5,7 @@ from typing import Final
 
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.errors import InvalidQueryError
+from store.inspection.warning_codes import WarningCode
 
 from ...binding.bindings import Column
 from ...binding.postgres.rewriting import US_PER_PART
@@ -57,7 +58,7 @@ def _convert(call: Call, template: str, operands: list[Json] | None = None) -> J
 def _warn_of_fraction(call: Call) -> None:
     cause = "A division of integers keeps its fraction here, whereas PostgreSQL truncates it"
     remedy = "For PostgreSQL's results, run SET postgres_dialect = postgresql. To truncate this one, write // for /."
-    call.draft.warn("", "", cause, f"{cause}. {remedy}", affects_result=False)
+    call.draft.warn(WarningCode.UNTRUNCATED_DIVISION, "", "", cause, f"{cause}. {remedy}", affects_result=False)
 
 
 def _divide_integers(call: Call) -> str:
@@ -67,7 +68,9 @@ def _divide_integers(call: Call) -> str:
             if isinstance(one, Column) and call.draft.has_inferred_type(one):
                 cause = f"{one.name} is not declared, so its division keeps the fraction"
                 remedy = "Cast it to bigint to truncate the result, or to numeric to keep the fraction."
-                call.draft.warn(one.table, one.name, cause, f"The field {cause}. {remedy}")
+                call.draft.warn(
+                    WarningCode.UNDECLARED_DIVISION, one.table, one.name, cause, f"The field {cause}. {remedy}"
+                )
                 return "$1::DOUBLE // $2"
     return "$1 // $2"
 

@@ -11,6 +11,8 @@ from datetime import UTC, tzinfo
 from functools import partial
 from typing import Final, cast
 
+from store.inspection.warning_codes import WarningCode
+
 from ...binding.bindings import Relation
 from ...syntax.constant_times import fold_days, fold_interval_us
 from ...syntax.expressions import (
@@ -86,7 +88,7 @@ def advance_range_frames(draft: Draft) -> bool:
         if not windows:
             continue
         if not _can_split(query, draft):
-            draft.warn("", "", _UNSPLIT_CAUSE, _UNSPLIT_MESSAGE)
+            draft.warn(WarningCode.INEXACT_RANGE_FRAME, "", "", _UNSPLIT_CAUSE, _UNSPLIT_MESSAGE)
             continue
         splitter = _SelectSplitter(query.node, draft)
         for window in windows:

@@ -18,7 +18,8 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
 from sharding.api.topics import Topic
 from store.inspection.fix_commands import fix_command
-from store.inspection.topic_warnings import TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.fields import AttributeType, Field, TimeUnit
 from store.query.latest_records import select_latest
@@ -178,9 +179,9 @@ def _make_warning(topic: Topic, key: str, field: Field, misfit: Misfit) -> Topic
         sentences.append(f"To keep all digits, run `{command}`, and replace each view that reads it with {query}.")
     if consent is not None:
         sentences.append(f"To accept the loss, run: {consent}")
-    return TopicWarning(
+    return make_warning(
+        WarningCode.LOST_DIGITS,
         topic=topic.name,
-        problem="mistyped",
         attribute=misfit.name,
         columns=[misfit.name],
         count=1,

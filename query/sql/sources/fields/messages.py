@@ -1,7 +1,4 @@
-"""The errors and warnings about undeclared fields. They quote records, which the requester may read.
-
-Warnings use only the problems that released clients can decode.
-"""
+"""The errors and warnings about undeclared fields. They quote records, which the requester may read."""
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
@@ -18,7 +15,8 @@ from store.inspection.causes import Unreadable
 from store.inspection.documents import show_value, to_printable
 from store.inspection.fault_reports import REPORTS, advise, diagnose_fault
 from store.inspection.fix_commands import LINE_FORMAT_OPTIONS, declare, is_assignable, topics_command
-from store.inspection.topic_warnings import Problem, TopicWarning
+from store.inspection.topic_warnings import TopicWarning, make_warning
+from store.inspection.warning_codes import WarningCode
 from store.model.fields import AttributeType, Field
 from store.model.name_suggestions import NAME_CHARACTERS_MAX, SIMILARITY_MIN
 from store.model.schema import alter_schema
@@ -134,13 +132,15 @@ def warn_type(search: FieldSearch, name: str) -> TopicWarning | None:
         message += f" is not exact in arithmetic, because {cause}."
     else:
         return None
-    if mixed is None or cause.startswith(ROUNDED):
+    is_rounded = mixed is None or cause.startswith(ROUNDED)
+    if mixed is None or is_rounded:
         message += f" To compute with all digits, write CAST({quote_name(column)} AS {choose_cast(fidelity.rounded)})."
     elif cast := next((one for held, one in _CASTS.items() if held in mixed.kinds), None):
         message += f" To compute with its {cast[0]}, write TRY_CAST({quote_name(column)} AS {cast[1]})."
     else:
         message += f" To accept that, write CAST({quote_name(column)} AS VARCHAR)."
-    warning = _make_warning(search.decoder, "mistyped", [column], FaultCount(cause=cause), message)
+    code = WarningCode.ROUNDED_NUMBERS if is_rounded else WarningCode.MIXED_TYPES
+    warning = _make_warning(search.decoder, code, [column], FaultCount(cause=cause), message)
     return msgspec.structs.replace(warning, affects_result=fidelity.use not in Use.CAST | Use.DOCUMENT)
 
 
@@ -158,7 +158,9 @@ def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Itera
                 f" {search.decoder.topic.name!r}, such as the one {_locate(fault)}, because {cause}. To read both,"
                 f" write coalesce({quote_name(column)}, {quote_name(other)})."
             )
-            yield _make_warning(search.decoder, "missing", [column], replace(fault, cause=cause), message)
+            yield _make_warning(
+                search.decoder, WarningCode.MISSING_FIELD, [column], replace(fault, cause=cause), message
+            )
 
 
 def warn_hidden(topic: str, hidden: HiddenName) -> TopicWarning:
@@ -168,16 +170,15 @@ def warn_hidden(topic: str, hidden: HiddenName) -> TopicWarning:
         f"The name {cause}. For the field, write {quote_name(hidden.qualifier or 'SUBQUERY')}.{name}. Otherwise, rename"
         " the alias or qualify the column."
     )
-    return TopicWarning(
-        topic=topic, problem="missing", columns=[name], count=0, total=0, partition=-1, offset=-1, cause=cause,
-        message=message,
-    )  # fmt: skip
+    return make_warning(WarningCode.HIDDEN_FIELD, topic=topic, columns=[name], cause=cause, message=message)
 
 
 def warn_unsearched(topic: str, hidden: HiddenName, error: str) -> TopicWarning:
     cause = f"{hidden.name} reads the attribute {hidden.attribute}, but topic {topic!r} may also have such a field"
     message = f"The name {cause}. The search failed ({error}). For the attribute, write {quote_name(hidden.attribute)}."
-    return msgspec.structs.replace(warn_hidden(topic, hidden), problem="unchecked", cause=cause, message=message)
+    return make_warning(
+        WarningCode.UNCHECKED_SPELLING, topic=topic, columns=[hidden.name], cause=cause, message=message
+    )
 
 
 def describe_other_case(topic: str, hidden: HiddenName) -> str:
@@ -196,7 +197,7 @@ def warn_slow(decoder: RecordDecoder, fields: Mapping[str, Field]) -> TopicWarni
         advice = "An attribute cannot convert a whole list of decimals, so declare its elements."
     advice = advice if command is None else f"To store them as attributes, run: {command}"
     message = f"This can be slow, because {cause}. {advice}"
-    warning = _make_warning(decoder, "missing", [*fields], FaultCount(cause=cause), message, command)
+    warning = _make_warning(decoder, WarningCode.SLOW_FIELDS, [*fields], FaultCount(cause=cause), message, command)
     return msgspec.structs.replace(warning, affects_result=False)
 
 
@@ -208,8 +209,8 @@ def iter_fault_warnings(
     schema, topic = add_attributes(None, fields), decoder.topic.name
     for key, found in decoder.collect_faults().items():
         (fault, name), command = split_key(key), None
-        problem, state = REPORTS[fault]
-        if found.record is None or (name not in fields if name else found.count <= counts.get(problem, 0)):
+        code, state = REPORTS[fault]
+        if found.record is None or (name not in fields if name else found.count <= counts.get(code.problem, 0)):
             continue
         if fault is Fault.MISTYPED:
             cause, text = "it is not a finite number", Field(AttributeType.STRING, fields[name].path, is_lenient=True)
@@ -230,20 +231,20 @@ def iter_fault_warnings(
             f"{f'The field {name}' if name else 'The value'} {state} in {found.count:,} of {found.total:,} records of"
             f" topic {topic!r}, such as the one {_locate(found)}: {cause}. {advice}"
         )
-        yield _make_warning(decoder, problem, [name] if name else [], replace(found, cause=cause), message, command)
+        yield _make_warning(decoder, code, [name] if name else [], replace(found, cause=cause), message, command)
 
 
 def _make_warning(
     decoder: RecordDecoder,
-    problem: Problem,
+    code: WarningCode,
     columns: list[str],
     fault: FaultCount,
     message: str,
     command: str | None = None,
 ) -> TopicWarning:
-    return TopicWarning(
+    return make_warning(
+        code,
         topic=decoder.topic.name,
-        problem=problem,
         columns=columns,
         count=fault.count,
         total=fault.total,

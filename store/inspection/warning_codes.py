@@ -1,0 +1,381 @@
+"""The causes of data warnings, from which `docs/reference/warning-codes.md` is generated.
+
+A member's name in lower case is the code that clients see, so it never changes. A new cause gets a new member with one
+of the existing problems, because released clients decode only those.
+"""
+
+from enum import Enum, unique
+from typing import Literal, NamedTuple
+
+Problem = Literal[
+    "mistyped", "unchecked", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time", "non_finite",
+    "missed", "skipped", "blocked", "catching_up",
+]  # fmt: skip
+
+
+class Area(Enum):
+    """The sections of the reference page."""
+
+    VALUES = "Values and fields"
+    EVENT_TIME = "Event time"
+    STATEMENTS = "Statements and results"
+    LATEST = "Latest rows"
+    VIEWS = "Materialized views"
+    DEFINITIONS = "Notices of CREATE and DROP MATERIALIZED VIEW"
+    DELAYS = "Mirrors and transactions"
+
+
+class Explanation(NamedTuple):
+    """What the manual says about a code. The texts are Markdown."""
+
+    area: Area
+    problem: Problem
+    cause: str
+    remedy: str
+
+
+@unique
+class WarningCode(Enum):
+    MISTYPED_VALUE = Explanation(
+        Area.VALUES,
+        "mistyped",
+        "A value has another type than its attribute or field, or is out of the type's range. It is read as null.",
+        "Run the warning's command, which declares a type that fits, or correct the producer.",
+    )
+    UNREADABLE_VALUE = Explanation(
+        Area.VALUES,
+        "unreadable",
+        "A record's value cannot be decoded, so all its fields are null.",
+        "Correct the producer. Read such records from `_value`, or limit `_ts` to a range without them.",
+    )
+    MULTILINE_VALUE = Explanation(
+        Area.VALUES,
+        "multiline",
+        "A record of line protocol has several lines, of which only the first is an event.",
+        "Make the producer send one point in each record.",
+    )
+    MISTYPED_PARENT = Explanation(
+        Area.VALUES,
+        "missing",
+        "A nested field is null because its parent is not an object.",
+        "Correct the producer, or read the member with `parent->>'name'`.",
+    )
+    SWITCHED_ENVELOPE = Explanation(
+        Area.VALUES,
+        "missing",
+        "Kafka Connect's envelope was switched on or off, which moves every field.",
+        "Read the field with and without `payload.` in `coalesce()`.",
+    )
+    WRONG_UNIT = Explanation(
+        Area.VALUES,
+        "wrong_unit",
+        "A timestamp's number is plausible only in another unit, such as epoch seconds in an attribute that reads"
+        " milliseconds. A time on a full or half hour in early 1970 may be a date of birth, and gets no warning.",
+        "Run the warning's command. If the records use different units, declare a `double` and convert it.",
+    )
+    MISSING_FIELD = Explanation(
+        Area.VALUES,
+        "missing",
+        "No record has an attribute's field, or some records have it under another spelling or path.",
+        "Run the warning's command, or read both spellings with `coalesce()`.",
+    )
+    SPARSE_FIELD = Explanation(
+        Area.VALUES,
+        "sparse",
+        "Over half of the records lack an attribute's field.",
+        "If the field is optional, nothing is wrong. Otherwise `timesplit topics propose` lists the actual fields.",
+    )
+    UNCHECKED_VALUES = Explanation(
+        Area.VALUES,
+        "unchecked",
+        "Some stored values have not been checked since a schema change or an upgrade.",
+        "Repeat the query later, or with a shorter time range.",
+    )
+    MIXED_TYPES = Explanation(
+        Area.VALUES,
+        "mistyped",
+        "An undeclared field has values of several types, so it is read as text.",
+        "Cast it, for example with `TRY_CAST(qty AS DOUBLE)`.",
+    )
+    ROUNDED_NUMBERS = Explanation(
+        Area.VALUES,
+        "mistyped",
+        "An undeclared field has numbers with more digits than a double holds.",
+        "Cast it to the type that the warning names.",
+    )
+    LOST_DIGITS = Explanation(
+        Area.VALUES,
+        "mistyped",
+        "An attribute whose type a materialized view has guessed rounds an integer or cuts a time.",
+        "Run the warning's command to keep all digits, or declare the present type to accept the loss.",
+    )
+    EVOLVED_FIELD = Explanation(
+        Area.VALUES,
+        "missing",
+        "Some Avro or Protobuf schemas lack an attribute's field, or have renamed it or its enum symbols.",
+        "Run the warning's command, which declares the attribute for all versions.",
+    )
+    EVOLVED_TYPE = Explanation(
+        Area.VALUES,
+        "mistyped",
+        "An attribute's field is bytes in some Avro or Protobuf schemas, and text in others.",
+        "Run the warning's command, which declares the attribute for all versions.",
+    )
+    EVOLVED_CONTENTS = Explanation(
+        Area.VALUES,
+        "mistyped",
+        "A `json` attribute has fields or enum symbols that a later schema has renamed.",
+        "Declare the inner field as an attribute of its own.",
+    )
+
+    UNUSABLE_EVENT_TIME = Explanation(
+        Area.EVENT_TIME,
+        "event_time",
+        "In over 1% of the records, the time field is absent, cannot be read, or has another unit.",
+        "Run the warning's command, which corrects the topic's time setting for new records, or correct the producer.",
+    )
+    DIFFERENT_EVENT_TIME = Explanation(
+        Area.EVENT_TIME,
+        "event_time",
+        "In over 1% of the records, the time field differs from the stored timestamp by over 2 seconds. A SQL"
+        " statement gets this warning only if it uses `_ts`.",
+        "Run the warning's command, which copies the records to a new topic with the right times.",
+    )
+
+    HIDDEN_FIELD = Explanation(
+        Area.STATEMENTS,
+        "missing",
+        "A name refers to an alias or to a column of another table, although the records have such a field.",
+        "Qualify the name, or rename the alias.",
+    )
+    UNCHECKED_SPELLING = Explanation(
+        Area.STATEMENTS,
+        "unchecked",
+        "The node could not find out whether the records have a field that differs from an attribute only in case.",
+        "Write the attribute's name in its own case.",
+    )
+    SLOW_FIELDS = Explanation(
+        Area.STATEMENTS,
+        "missing",
+        "Undeclared fields must be decoded from many records. The result is not affected.",
+        "Run the warning's command, which stores them as attributes.",
+    )
+    JSON_AS_TEXT = Explanation(
+        Area.STATEMENTS,
+        "mistyped",
+        "A subscript, `IN` or `len()` applies to the characters of JSON text.",
+        "Name the member, or cast the column to a list or to `VARCHAR`.",
+    )
+    LOST_NANOSECONDS = Explanation(
+        Area.STATEMENTS,
+        "mistyped",
+        "A field with nanoseconds is combined with a time outside the years 1677 to 2262, so it loses them.",
+        "Write `'infinity'` or `'-infinity'` for that time.",
+    )
+    UNTRUNCATED_DIVISION = Explanation(
+        Area.STATEMENTS,
+        "mistyped",
+        "In the dialect `duckdb`, a division of integers keeps the fraction that PostgreSQL would truncate.",
+        "Write `//` to truncate it, or run `SET postgres_dialect = postgresql`.",
+    )
+    UNDECLARED_DIVISION = Explanation(
+        Area.STATEMENTS,
+        "mistyped",
+        "In the dialect `postgresql`, the division of an undeclared field keeps its fraction.",
+        "Cast the field to `bigint` to truncate the result, or to `numeric` to keep the fraction.",
+    )
+    INEXACT_RANGE_FRAME = Explanation(
+        Area.STATEMENTS,
+        "mistyped",
+        "A `RANGE` frame of days or months may have other rows than in PostgreSQL.",
+        "Compute the window function in a subquery of its own, and name its columns.",
+    )
+    NULL_COMPARISON = Explanation(
+        Area.STATEMENTS,
+        "mistyped",
+        "A pattern compares a value with null, which is never true.",
+        "Write `is null` or `is not null`.",
+    )
+    NON_FINITE_RESULT = Explanation(
+        Area.STATEMENTS,
+        "non_finite",
+        "The result has infinity or NaN, which JSON shows as null.",
+        "Use the Arrow or Parquet format, or cast the values to `VARCHAR`.",
+    )
+
+    KEYLESS_RECORDS = Explanation(
+        Area.LATEST,
+        "missing",
+        "`__latest` omits the records that have no key.",
+        "Produce each record with a key.",
+    )
+    MIXED_KEY_SCHEMAS = Explanation(
+        Area.LATEST,
+        "unchecked",
+        "The keys have different schemas, and are compared as bytes.",
+        "If the key's type has changed, delete the topic and take a new snapshot.",
+    )
+    MIXED_KEY_SPELLINGS = Explanation(
+        Area.LATEST,
+        "unchecked",
+        "Some keys have several spellings, each of which has a row.",
+        "Give all producers the same key serializer, and write the current rows to a new topic.",
+    )
+    SCATTERED_KEYS = Explanation(
+        Area.LATEST,
+        "unchecked",
+        "Some keys are in several partitions, so the order of their records is unknown.",
+        "Give all producers the same partitioner, and write the current rows to a new topic.",
+    )
+    EXPIRED_KEYS = Explanation(
+        Area.LATEST,
+        "unchecked",
+        "Retention has removed the oldest records, so keys that have not changed since then are missing.",
+        "Limit `_ts` as the warning says, or keep the rows in a compacted topic.",
+    )
+    LATEST_OF_VIEW = Explanation(
+        Area.LATEST,
+        "unchecked",
+        "A materialized view passes on neither tombstones nor the updates that its query omits.",
+        "Query `__latest` of the original topic.",
+    )
+    MISSING_TOMBSTONE = Explanation(
+        Area.LATEST,
+        "unchecked",
+        "No tombstone has followed the event of a deleted row, so that event is the key's row.",
+        "Filter such events out, and set the connector's `tombstones.on.delete=true`.",
+    )
+    CHANGED_SOURCE_TABLE = Explanation(
+        Area.LATEST,
+        "missing",
+        "Some rows lack a column, because the source table's columns have changed.",
+        "Read both names with `coalesce()`, or make the connector send these rows again.",
+    )
+    UNAVAILABLE_VALUE = Explanation(
+        Area.LATEST,
+        "missing",
+        "Some rows have Debezium's placeholder for a large value that an update left unchanged.",
+        "Set `REPLICA IDENTITY FULL` on the source table, and make the connector send these rows again.",
+    )
+
+    VIEW_MISSED_EVENTS = Explanation(
+        Area.VIEWS,
+        "missed",
+        "The view lacks events that arrived after their rows were final.",
+        "Query `__current`, which includes them. Replace the view with a higher `delay.ms` to wait for such events.",
+    )
+    VIEW_INHERITED_MISSES = Explanation(
+        Area.VIEWS,
+        "missed",
+        "The view has rows from another view that had missed late events.",
+        "Query `__current`, which includes them.",
+    )
+    VIEW_SKIPPED_EVENTS = Explanation(
+        Area.VIEWS,
+        "skipped",
+        "The source's events expired, or were replaced or restored, before the view had computed them.",
+        "Limit `_ts` to the time from `skipped_before` in `information_schema.materialized_views`.",
+    )
+    VIEW_FAR_EVENTS = Explanation(
+        Area.VIEWS,
+        "skipped",
+        "`__current` omits the events whose times are after the year 9999.",
+        "Add `_ts < '9999-01-01'`. Their producer may send microseconds instead of milliseconds.",
+    )
+    VIEW_FAULTY_INPUT = Explanation(
+        Area.VIEWS,
+        "mistyped",
+        "When the view computed these rows, its own query had a warning that affects the result.",
+        "Run its query for that time to see the cause. After you have corrected that, drop and create the view.",
+    )
+    VIEW_NON_FINITE = Explanation(
+        Area.VIEWS,
+        "non_finite",
+        "The view has stored null for values that were NaN or infinite.",
+        "Handle them in its query, for example with `nullif()` or `isfinite()`.",
+    )
+    VIEW_COLUMN_GAP = Explanation(
+        Area.VIEWS,
+        "missing",
+        "The query filters, joins, groups or aggregates by a column that is null before `OR REPLACE` added it.",
+        "Limit `_ts` as the warning says, or drop and create the view.",
+    )
+    VIEW_ESCAPED_BYTES = Explanation(
+        Area.VIEWS,
+        "unchecked",
+        "The view's stored query casts a key, a value or a header to text with escapes instead of UTF-8.",
+        "Run `CREATE OR REPLACE MATERIALIZED VIEW` with the same query.",
+    )
+    VIEW_BLOCKED = Explanation(
+        Area.VIEWS,
+        "blocked",
+        "The view is blocked, and lacks newer rows.",
+        "Follow the column `error` of `information_schema.materialized_views`.",
+    )
+    VIEW_CATCHING_UP = Explanation(
+        Area.VIEWS,
+        "catching_up",
+        "The view has not caught up with its source yet.",
+        "Wait, or limit `_ts` to the time before `complete_before` in `information_schema.materialized_views`.",
+    )
+    VIEW_LOOKUP_BEHIND = Explanation(
+        Area.VIEWS,
+        "catching_up",
+        "`__current` has joined a lookup table for which the view's steps still wait.",
+        "Follow the column `waiting_for` of `information_schema.materialized_views`.",
+    )
+
+    DECLARED_ATTRIBUTES = Explanation(
+        Area.DEFINITIONS,
+        "missing",
+        "The statement has declared attributes in a topic, or has made that a stream.",
+        "Check the types. If the warning has a command, it keeps the topic's history for good.",
+    )
+    ADDED_COLUMN = Explanation(
+        Area.DEFINITIONS,
+        "missing",
+        "`OR REPLACE` has added a column, which is null in the earlier rows.",
+        "To compute those too, drop and create the view.",
+    )
+    BLOCKED_DEPENDENT = Explanation(
+        Area.DEFINITIONS,
+        "blocked",
+        "Another materialized view reads the one that was dropped or replaced, and is now blocked.",
+        "Replace or drop that view.",
+    )
+    EXPIRING_LOOKUP_TABLE = Explanation(
+        Area.DEFINITIONS,
+        "unchecked",
+        "The rows of a lookup table can expire, or some have expired.",
+        "Run the warning's command, which keeps them, and produce any missing row again.",
+    )
+
+    MIRROR_STOPPED = Explanation(
+        Area.DELAYS,
+        "blocked",
+        "A problem has stopped the mirror that the topic is, or on which the materialized view depends.",
+        "Follow the message, or `timesplit mirror status`. The warning ends when the mirror has caught up.",
+    )
+    MIRROR_BEHIND = Explanation(
+        Area.DELAYS,
+        "catching_up",
+        "Such a mirror is at least 15 seconds behind Kafka, or has never caught up. Strict mode accepts the result.",
+        "Check that `timesplit mirror run` is running, and read its output.",
+    )
+    OPEN_TRANSACTION = Explanation(
+        Area.DELAYS,
+        "blocked",
+        "An open transaction has hidden acknowledged records of other writers for over 10 seconds. After a restart, any"
+        " transaction that stays open that long can cause this. Strict mode accepts the result, because it is what a"
+        " `read_committed` consumer sees.",
+        "Make its producer commit or abort it, or wait until it times out.",
+    )
+
+    @property
+    def text(self) -> str:
+        """The value of a warning's field `code`."""
+        return self.name.lower()
+
+    @property
+    def problem(self) -> Problem:
+        return self.value.problem
