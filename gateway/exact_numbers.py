@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from query.batched_result import BatchedResult
+from query.number_texts import DECIMAL_DIGITS_MAX
 from query.sql.binding.result_schema import Parameters, SqlPlan
 from query.sql.stages.decimal_overflows import UncheckedDecimalsError
-from query.sql.syntax.number_texts import DECIMAL_DIGITS_MAX
 from store.errors import InvalidQueryError
 
 if TYPE_CHECKING:

@@ -16,10 +16,10 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import Response
 
+from query.checks.column_gaps import add_gap_warnings
 from sharding.api.consistency import Consistency
 from sharding.api.node import NodeApi
 from sharding.errors import NotLeaderError, SchemaUnavailableError, TimedOutError
-from sharding.services.column_gaps import add_gap_warnings
 from store.model.queries import AggregateQuery, EventsQuery
 
 from ..strict_mode import check_metadata

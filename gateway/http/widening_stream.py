@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator
 from functools import partial
 from typing import Protocol, cast
 
-from query.sql.sources.fields.widening import AttributeWidener
+from query.checks.widening import AttributeWidener
 from sharding.api.consistency import Consistency
 from sharding.api.streams import AggregateResult, EventsResult, WatermarkDescription
 from store.model.queries import AggregateQuery, EventsQuery

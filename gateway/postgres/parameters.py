@@ -13,12 +13,12 @@ from functools import partial
 from typing import Final, cast
 from uuid import UUID
 
+from query.number_texts import DECIMAL_DIGITS_MAX
 from query.sql.binding.parameter_types import ParameterType
 from query.sql.binding.postgres import types
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.binding.postgres.types import BY_OID, PgType
 from query.sql.binding.postgres.zones import localize
-from query.sql.syntax.number_texts import DECIMAL_DIGITS_MAX
 from query.sql.syntax.time_spellings import respell_time
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.model.timestamps import NanosecondTime

@@ -19,7 +19,6 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata, StreamSnapshot
 from sharding.api.turns import Turns
 from sharding.errors import TimedOutError
-from sharding.services.column_gaps import find_gaps
 from sharding.topics.text_numbers import list_text_numbers
 from store.decoding.schema_cache import sort_schema_ids
 from store.errors import DamagedPackError, DamagedRunError
@@ -30,6 +29,7 @@ from store.model.queries import Complete, iter_conditions
 from store.model.schema import AttributeType, Schema
 
 from ..batched_result import BatchedResult
+from ..checks.column_gaps import find_gaps
 from ..snapshots import release_snapshots, take_snapshots
 from .execution import EventSelection, HistoryExecutor
 from .plan import QueryPlan

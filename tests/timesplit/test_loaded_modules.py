@@ -20,6 +20,7 @@ CLIENT_MODULES = (
     "gateway.http.problems",
     "oscompat",
     "query.materialized.definition.statements",
+    "query.number_texts",
     "query.patterns.errors",
     "query.sql.syntax",
     "query.time_json",

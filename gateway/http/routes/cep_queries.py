@@ -11,11 +11,11 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import Response
 
+from query.checks.widening import AttributeWidener
 from query.patterns.execution import EventSelection
 from query.patterns.query_specs import PatternSpec, StepWanted, WindowAggregateSpec, WindowsWanted
 from query.patterns.service import TOPICS_MAX, CepQueryService
 from query.snapshots import retry_after_damage
-from query.sql.sources.fields.widening import AttributeWidener
 from sharding.access.interfaces import WILDCARD, Operation, QuotaKey, ResourceType
 from sharding.api.admission import get_ticket
 from sharding.api.node import NodeApi

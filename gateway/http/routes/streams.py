@@ -11,7 +11,8 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from query.sql.sources.fields.widening import AttributeWidener
+from query.checks.column_gaps import add_gap_warnings
+from query.checks.widening import AttributeWidener
 from sharding.access.interfaces import QuotaKey
 from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.node import NodeApi
@@ -22,7 +23,6 @@ from sharding.api.streams import (
     SplitDescription,
     StreamApi,
 )
-from sharding.services.column_gaps import add_gap_warnings
 from sharding.services.stream_access import open_stream
 from sharding.services.watermark_reasons import explain_watermark
 

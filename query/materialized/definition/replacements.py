@@ -28,10 +28,10 @@ from store.model.fields import AttributeType
 from store.model.schema import Schema
 from store.model.timestamps import format_timestamp_ms
 
+from ...checks.escaping_views import has_conversion
+from ...checks.widening import list_guessed_columns
 from ...sql.binding.tables import list_columns
 from ...sql.service import SqlService
-from ...sql.sources.fields.widening import list_guessed_columns
-from ...sql.syntax.byte_texts import has_conversion
 from ...sql.syntax.quoting import quote_name
 from ...sql.syntax.syntax_tree import fold_name
 from ..range_sets import intersect_ranges, merge_ranges, subtract_ranges

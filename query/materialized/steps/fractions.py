@@ -21,9 +21,9 @@ from store.query.arrow_results import EventsStream
 from store.query.latest_records import select_latest
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
+from ...checks.widening import find_fraction, list_guessed_columns, read_as_doubles, widen_attribute
+from ...decoding.decoder import PAYLOAD, RecordDecoder
 from ...snapshots import take_snapshots
-from ...sql.sources.fields.decoder import PAYLOAD, RecordDecoder
-from ...sql.sources.fields.widening import find_fraction, list_guessed_columns, read_as_doubles, widen_attribute
 from ..errors import BlockedError, WidenedError
 from .step_context import REPAIR
 

@@ -10,9 +10,9 @@ from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
 
+from ...checks.guess_losses import LOST_DIGITS
+from ...checks.widening import list_guessed_columns
 from ...sql.binding.bindings import HiddenName
-from ...sql.sources.fields.guess_losses import LOST_DIGITS
-from ...sql.sources.fields.widening import list_guessed_columns
 from ..definition.declarations import analyze_fields
 from ..definition.definitions import restore_dialect
 from ..errors import BlockedError

@@ -15,6 +15,7 @@ from store.inspection.warning_codes import WarningCode
 from store.model.schema import Schema
 from store.query.planner import ScanPlan
 
+from ...decoding.fidelity import Fidelity
 from ..binding.binder import bind_names
 from ..binding.bindings import Binding, Column
 from ..binding.bound_plan import build_probe, create_empty_table, fetch_plan, mark_expressions, read_marked_type_trees
@@ -25,7 +26,6 @@ from ..binding.statement import Statement
 from ..engine.parser import SqlParser
 from ..engine.process import SqlConnection
 from ..pushdown.rewriting import Pushdown
-from ..sources.fields.fidelity import Fidelity
 from ..sources.fields.resolver import FieldResolver
 from ..sources.match_recognize_table import PlannedMatch
 from ..syntax.constant_times import StatementInputs

@@ -14,6 +14,7 @@ from typing import Final
 from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
 
+from ...number_texts import DECIMAL_DIGITS_MAX, count_digits
 from ..binding.bindings import Column, Join, Source
 from ..binding.bound_plan import read_marked_types
 from ..sources.fields.uses import INEQUALITY, SUBSCRIPTS, iter_values
@@ -32,7 +33,6 @@ from ..syntax.expressions import (
     replace_node,
     wrap,
 )
-from ..syntax.number_texts import DECIMAL_DIGITS_MAX, count_digits
 from ..syntax.syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 from .draft import Draft
 from .hidden_columns import find_parent, hide_columns, nest_source

@@ -24,10 +24,11 @@ from typing import Final, NamedTuple, cast
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError
 
+from ...decoding.fidelity import Fidelity
+from ...number_texts import NUMBER, choose_cast
 from ..binding.bindings import Binding, Column, Relation
 from ..engine.executor import StatementExecutor
 from ..engine.process import SqlConnection
-from ..sources.fields.fidelity import Fidelity
 from ..sources.fields.resolver import FieldResolver
 from ..sources.fields.uses import BY_FIRST, BY_SECOND, EXTREME, INEQUALITY, iter_values, list_pivot_expressions
 from ..syntax.constant_times import get_arguments, read_text
@@ -48,7 +49,6 @@ from ..syntax.expressions import (
     replace_node,
     wrap,
 )
-from ..syntax.number_texts import NUMBER, choose_cast
 from ..syntax.quoting import quote_name
 from ..syntax.syntax_tree import Json, get_node, get_nodes, get_path, get_text, to_canonical_json
 from .draft import Draft

@@ -3,9 +3,9 @@
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Final
 
-from sharding.services.column_gaps import ViewGaps
 from store.inspection.topic_warnings import TopicWarning
 
+from ...checks.column_gaps import ViewGaps
 from ..binding.bindings import Binding, Column, Relation
 from ..syntax.expressions import is_aggregate, is_constant, list_sort_keys
 from ..syntax.syntax_tree import Json, get_node, get_nodes, get_text

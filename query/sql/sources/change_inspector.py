@@ -46,7 +46,7 @@ from store.query.remote_source import read_event_keys
 from store.runs.format import column_to_spans
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
-from .fields.decoder import PAYLOAD, RecordDecoder
+from ...decoding.decoder import PAYLOAD, RecordDecoder
 
 if TYPE_CHECKING:
     import pyarrow as pa

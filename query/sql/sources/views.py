@@ -19,12 +19,12 @@ from store.query.column_arrays import to_arrow_array
 from store.records.batches import decode_records, read_header, split_batches
 from store.runs.timestamp_units import with_time_unit
 
+from ...decoding.decoder import RecordDecoder
 from ...snapshots import take_snapshots
 from ..binding.result_schema import table_schema
 from ..binding.tables import COLUMNS
 from ..engine.infinite_times import to_sql_column, to_timestamps
 from ..engine.process import SqlConnection
-from .fields.decoder import RecordDecoder
 
 if TYPE_CHECKING:
     import pyarrow as pa

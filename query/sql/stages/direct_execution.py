@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sharding.api.admission import FinishedBatches
 from sharding.api.consistency import Finality
 from sharding.api.streams import StreamSnapshot
-from sharding.services.column_gaps import find_gaps, list_gap_warnings
 from sharding.topics.text_numbers import list_text_numbers
 from store.inspection.evolution_warnings import omit_source_changes
 from store.inspection.time_inspector import omit_mistimed
@@ -28,6 +27,10 @@ from store.query.latest_records import LatestRecords, select_latest
 from store.query.planner import ScanPlan, data_span, intersect
 
 from ...batched_result import BatchedResult
+from ...checks.column_gaps import find_gaps, list_gap_warnings
+from ...checks.escaping_views import list_escape_advice
+from ...checks.guess_losses import warn_of_lost_digits
+from ...checks.widening import list_guessed_columns
 from ...snapshots import take_snapshots
 from ..binding.current_tables import authorize_current
 from ..binding.overlays import SnapshotChange
@@ -46,9 +49,6 @@ from ..pushdown.plans import NotPushableError, Selection
 from ..pushdown.time_zones import has_agreed_days
 from ..sources.change_inspector import ChangeInspector
 from ..sources.change_uses import list_fields
-from ..sources.escaping_views import list_escape_advice
-from ..sources.fields.guess_losses import warn_of_lost_digits
-from ..sources.fields.widening import list_guessed_columns
 from ..sources.latest_tables import find_latest_warnings
 from ..syntax.constant_times import StatementInputs
 from .analysis import AnalyzedStatement, DirectSelect

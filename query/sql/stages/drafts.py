@@ -1,7 +1,7 @@
 """Hands a statement to the passes, for the three stages that run them: execution, description and definition."""
 
+from ...checks.widening import list_guessed_columns
 from ..passes.draft import Draft, Purpose
-from ..sources.fields.widening import list_guessed_columns
 from .request import StatementRequest
 from .resolution import ResolvedStatement
 from .session import ConfiguredSession, group_text_numbers

@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from sharding.services.column_gaps import ViewGaps, find_gaps
 from store.inspection.topic_warnings import TopicWarning
 from store.model.fields import AttributeType
 from store.model.timestamps import format_nanoseconds
 
+from ...checks.column_gaps import ViewGaps, find_gaps
 from ...patterns.service import list_used_columns
 from ..binding.result_schema import Parameters, drop_replaced_parameters, label_schema, list_parameters
 from ..binding.tables import TopicTable, deduplicate_names

@@ -16,6 +16,7 @@ from store.limits.lru_cache import BytesCache
 from store.model.events import TimeRange
 from store.model.time_zones import CACHED_ZONES
 
+from ...checks.widening import AttributeWidener
 from ...patterns.worker_pool import HistoryWorkerPool
 from ..binding.overlays import Overlay
 from ..binding.postgres.dialect import PostgresDialect
@@ -29,7 +30,6 @@ from ..metrics import StatementCounts
 from ..pushdown.plan_cache import DialectPlanCaches
 from ..pushdown.time_zones import find_disputed_years
 from ..sources.fields.hidden_names import HiddenFields
-from ..sources.fields.widening import AttributeWidener
 from ..syntax.constant_times import StatementInputs
 from .literal_results import LiteralResults
 

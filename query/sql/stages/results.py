@@ -17,10 +17,10 @@ from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning, omit_reported
 
 from ...batched_result import BatchedResult
+from ...checks.escaping_views import list_escape_advice
 from ...patterns.service import merge_freshness
 from ..binding.statement import is_description
 from ..engine.executor import BatchChunk, StatementExecutor, read_chunk
-from ..sources.escaping_views import list_escape_advice
 from ..sources.fields.resolver import FieldResolver
 from ..sources.latest_tables import check_writer_schemas
 from .request import StatementRequest

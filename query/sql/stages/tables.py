@@ -8,12 +8,12 @@ from store.inspection.evolution_warnings import omit_source_changes
 from store.inspection.topic_warnings import TopicWarning
 from store.query.planner import ScanPlan
 
+from ...checks.guess_losses import warn_of_lost_digits
 from ...patterns.service import list_used_columns
 from ..binding.statement import Statement
 from ..binding.tables import TopicTable
 from ..engine.executor import Table
 from ..sources.change_uses import ChangedTable, check_change_uses
-from ..sources.fields.guess_losses import warn_of_lost_digits
 from ..sources.join_probes import JoinProbes
 from ..sources.latest_tables import LatestTables, open_latest_tables
 from ..sources.match_recognize_table import MatchTable

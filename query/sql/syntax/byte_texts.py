@@ -100,11 +100,6 @@ def find_converted_column(expression: Json) -> Json | None:
     return column if _outline(make(column)) == _outline(expression) else None
 
 
-def has_conversion(statement: str) -> bool:
-    """Return whether the text of a statement has an expression of `make_text` or `make_bytes`."""
-    return "'%5Cx(" in statement or _PRINTABLE_ESCAPES[0][0] in statement
-
-
 def _outline(expression: Json) -> list[str]:
     """Return the calls, names and literals of an expression, which stay the same when it is formatted and parsed."""
     fields = ("function_name", "column_names", "text")

@@ -12,8 +12,8 @@ from typing import Final
 
 from store.model.events import ALL_TIME, TimeRange
 
+from ...number_texts import NUMBER
 from .local_clocks import CLOCK_UNITS, add_months, truncate_clock
-from .number_texts import NUMBER
 from .syntax_tree import Json, get_node, get_nodes, get_text
 from .time_macros import TO_INSTANT
 

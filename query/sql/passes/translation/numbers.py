@@ -7,10 +7,10 @@ from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.errors import InvalidQueryError
 from store.inspection.warning_codes import WarningCode
 
+from ....number_texts import DECIMAL_DIGITS_MAX, count_digits
 from ...binding.bindings import Column
 from ...binding.postgres.rewriting import US_PER_PART
 from ...syntax.expressions import get_call_orders, replace_expressions
-from ...syntax.number_texts import DECIMAL_DIGITS_MAX, count_digits
 from ...syntax.quoting import quote_name
 from ...syntax.syntax_tree import Json, get_node, get_nodes, get_strings
 from ..hidden_columns import nest_source

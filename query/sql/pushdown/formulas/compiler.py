@@ -12,9 +12,9 @@ from decimal import Decimal
 from functools import partial
 from typing import Final, NamedTuple
 
+from ....number_texts import DECIMAL_DIGITS_MAX
 from ...syntax.constant_times import StatementInputs, fold_local_date, get_arguments
 from ...syntax.expressions import get_call_orders, get_function, get_string, is_plain_call
-from ...syntax.number_texts import DECIMAL_DIGITS_MAX
 from ...syntax.syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from . import values
 from .values import BOOLEAN, DATE, DECIMAL, DOUBLE, NULL, TEXT, TIMESTAMP, InexactError, Operation, Value, ValueType

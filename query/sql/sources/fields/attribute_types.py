@@ -24,15 +24,16 @@ from store.query.column_arrays import to_arrow_array
 from store.query.planner import ScanPlan
 from store.query.record_blocks import RecordBlock
 
+from ....decoding.edge_scan import UNLIMITED, EdgeScan
+from ....decoding.fidelity import Fidelity, to_text
+from ....decoding.field_uses import Use
 from ...binding.bindings import Binding
 from ...syntax.constant_times import get_arguments
 from ...syntax.expressions import get_function
 from ...syntax.syntax_tree import get_node
-from .edge_scan import EdgeScan
-from .fidelity import Fidelity, to_text
 from .messages import to_attribute
-from .search import UNLIMITED, FieldSearch
-from .uses import Use, iter_values, list_stored
+from .search import FieldSearch
+from .uses import iter_values, list_stored
 
 _SUMS: Final = frozenset(("sum", "fsum", "kahan_sum", "sumkahan", "avg", "favg", "mean"))
 _TERMS: Final = frozenset(("+", "-", "*", "abs", "round"))

@@ -25,13 +25,13 @@ from store.limits.lru_cache import BytesCache
 from store.model.events import ALL_TIME, TimeRange
 from store.model.field_paths import FieldPath
 
+from ....decoding.decoder import RecordDecoder
+from ....decoding.edge_scan import SEARCHED, UNLIMITED, EdgeScan
 from ...binding.bindings import HiddenName
 from ...engine.executor import StatementExecutor
 from ...syntax.syntax_tree import fold_name
-from .decoder import RecordDecoder
-from .edge_scan import EdgeScan
 from .messages import describe_other_case, warn_hidden, warn_unsearched
-from .search import SEARCHED, UNLIMITED, find_any_path, list_newest_names, list_paths
+from .search import find_any_path, list_newest_names, list_paths
 
 CACHE_BYTES: Final = 2 << 20
 NAME_BYTES: Final = 200

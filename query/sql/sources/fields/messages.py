@@ -21,14 +21,14 @@ from store.model.fields import AttributeType, Field
 from store.model.name_suggestions import NAME_CHARACTERS_MAX, SIMILARITY_MIN
 from store.model.schema import alter_schema
 
+from ....decoding.decoder import FaultCount, Misfit, RecordDecoder, add_attributes
+from ....decoding.fidelity import ROUNDED, UNKNOWN_UNIT, to_text
+from ....decoding.field_uses import Use
+from ....number_texts import choose_cast
 from ...binding.bindings import HiddenName
 from ...syntax.column_hints import TIME_HINT, TIME_NAMES
-from ...syntax.number_texts import choose_cast
 from ...syntax.quoting import quote_name
-from .decoder import FaultCount, Misfit, RecordDecoder, add_attributes
-from .fidelity import ROUNDED, UNKNOWN_UNIT, to_text
 from .search import FieldSearch, join_path
-from .uses import Use
 
 SIMILAR_MAX: Final = 5
 LISTED_MAX: Final = 20

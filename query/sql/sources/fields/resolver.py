@@ -20,6 +20,10 @@ from store.model.schema import Schema
 from store.query.latest_records import LatestRecords
 from store.query.planner import ScanPlan
 
+from ....decoding.decoder import RecordDecoder, add_attributes
+from ....decoding.edge_scan import SEARCHED
+from ....decoding.fidelity import Fidelity
+from ....decoding.field_uses import Use
 from ....snapshots import release_snapshots, take_snapshots
 from ...binding.binder import USER, bind_names
 from ...binding.bindings import Binding, Candidate, Column, Need, Reference
@@ -28,8 +32,6 @@ from ...engine.executor import StatementExecutor
 from ...syntax.column_hints import find_unknown_name
 from ...syntax.syntax_tree import Json, fold_name
 from .attribute_types import NewAttributes, choose_attributes, iter_summed
-from .decoder import RecordDecoder, add_attributes
-from .fidelity import Fidelity
 from .hidden_names import HiddenFields
 from .messages import (
     describe_unknown,
@@ -39,10 +41,10 @@ from .messages import (
     warn_type,
 )
 from .rewriting import NamedField, RewrittenStatement, add_fields, find_providers
-from .search import SEARCHED, FieldSearch
+from .search import FieldSearch
 from .short_names import ShortName, bind_short_names, find_short_name
 from .source import FieldSource, MisfitError
-from .uses import Use, find_uses, list_stored
+from .uses import find_uses, list_stored
 
 SLOW_RECORDS_MIN: Final = 100_000
 """A statement that decodes this many records gets a warning with the command that declares its fields."""

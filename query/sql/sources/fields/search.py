@@ -44,14 +44,14 @@ from store.model.queries import Order
 from store.model.timestamps import parse_timestamp_ms
 from store.query.planner import ScanPlan, data_span, intersect
 
-from ...syntax.number_texts import NUMBER
+from ....decoding.decoder import FaultCount, FaultCounts, Misfit, RecordDecoder, SchemaUses
+from ....decoding.edge_scan import SEARCHED, UNLIMITED, EdgeScan, Limit, read_batches, scan_edge
+from ....decoding.fidelity import DIFFERENT, Fidelity
+from ....decoding.field_uses import Use
+from ....decoding.reader import Reading
+from ....number_texts import NUMBER
 from ...syntax.syntax_tree import fold_name
-from .decoder import FaultCount, FaultCounts, Misfit, RecordDecoder, SchemaUses
-from .edge_scan import EdgeScan, Limit, read_batches, scan_edge
-from .fidelity import DIFFERENT, Fidelity
-from .reader import Reading
 from .rewriting import NamedField
-from .uses import Use
 
 
 class Mixed(NamedTuple):
@@ -66,9 +66,7 @@ class Mixed(NamedTuple):
 NEWEST: Final = Limit(200, 2 << 20)
 SLICE_COUNT: Final = 8
 SLICE: Final = Limit(25, 256 << 10)
-SEARCHED: Final = Limit(1_000_000, 512 << 20)
 VERIFIED: Final = Limit(100_000, 64 << 20)
-UNLIMITED: Final = Limit(None, float("inf"))
 HITS_MAX: Final = 20
 """The number of records from which the type of a field is inferred that only the search has found."""
 LISTED_NAMES_MAX: Final = 4_096

@@ -32,12 +32,11 @@ from store.query.remote_source import RemoteSource
 from store.query.time_attributes import locate_times
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, Conditions
 
-from .decoder import PAYLOAD, FaultCounts, RecordDecoder, add_attributes
-from .edge_scan import EdgeScan, Limit
-from .extended_source import ExtendedSource, Extension, extend_plan
+from ....decoding.decoder import PAYLOAD, FaultCounts, RecordDecoder, add_attributes
+from ....decoding.edge_scan import UNLIMITED, EdgeScan, Limit
+from ....decoding.extended_source import ExtendedSource, Extension, extend_plan
+from ....decoding.reader import FieldReader, Reading
 from .messages import describe_misfit
-from .reader import FieldReader, Reading
-from .search import UNLIMITED
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -9,11 +9,11 @@ columns whose values it may return: `max(coalesce(a, b))` returns values of `a` 
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from enum import Flag, auto
 from typing import Final, cast
 
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 
+from ....decoding.field_uses import Use
 from ...binding.bindings import Binding, Column, Source
 from ...syntax.constant_times import get_arguments, get_cast_type
 from ...syntax.expressions import get_function, get_string, has_star, list_alike, list_sort_keys
@@ -70,24 +70,6 @@ _ANY_TYPE: Final = re.compile(
 """The functions that accept text as well as numbers."""
 _TEXT_TYPES: Final = frozenset(("VARCHAR", "TEXT", "STRING"))
 _CHOICES: Final = frozenset(("OPERATOR_COALESCE", "OPERATOR_TRY", "CASE_EXPR"))
-
-
-class Use(Flag):
-    NONE = 0
-    ARITHMETIC = auto()
-    """The values are computed with, or compared by size with a number that a double holds exactly."""
-    ORDER = auto()
-    """The values are sorted or compared by size, which is possible for both numbers and text."""
-    CAST = auto()
-    """The column itself is cast to a type other than JSON."""
-    DOCUMENT = auto()
-    """The values are read as JSON."""
-    OTHER = auto()
-    """The column is used in none of the ways above. For example, it is returned or grouped."""
-    NUMBER = auto()
-    """An expression may not accept text. This is assumed of every function that is not known to accept it."""
-    SPELLING = auto()
-    """The values are read as text, or equated with it."""
 
 
 def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:

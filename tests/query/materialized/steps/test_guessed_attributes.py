@@ -6,13 +6,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from query.checks import guess_losses
 from query.materialized.definition.replacements import follow_widening
 from query.materialized.definition.statements import parse_view_statement
 from query.materialized.errors import BlockedError, WidenedError
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
 from query.sql.passes import pipeline
 from query.sql.passes.record_texts import convert_record_texts
-from query.sql.sources.fields import guess_losses
 from sharding.errors import InvalidConfigError
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.topics.configs import GUESSED, SUMMED

@@ -9,7 +9,7 @@ import duckdb
 import pyarrow as pa
 import pytest
 
-from query.sql.sources.fields.decoder import RecordDecoder
+from query.decoding.decoder import RecordDecoder
 from sharding.api.topics import NewTopic
 from store.encoding.compression import Compression
 from store.errors import InvalidQueryError

@@ -33,11 +33,10 @@ from store.query.arrow_results import EventsStream
 from store.query.planner import ScanPlan
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
-from .decoder import PAYLOAD, Misfit, RecordDecoder
-from .edge_scan import read_batches
-from .fidelity import Fidelity, Loss, to_text
-from .search import SEARCHED
-from .uses import Use
+from ..decoding.decoder import PAYLOAD, Misfit, RecordDecoder
+from ..decoding.edge_scan import SEARCHED, read_batches
+from ..decoding.fidelity import Fidelity, Loss, to_text
+from ..decoding.field_uses import Use
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -35,8 +35,8 @@ from store.model.dictionaries import expand_strings
 from store.model.fields import AttributeType, Field, TimeUnit
 from store.query.column_arrays import to_arrow_array
 
-from ...syntax.number_texts import NUMBER
-from .uses import Use
+from ..number_texts import NUMBER
+from .field_uses import Use
 
 SPELLINGS_MAX: Final = 100_000
 """The most numbers of a field whose spellings are remembered."""

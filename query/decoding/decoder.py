@@ -43,7 +43,7 @@ from store.runs.format import column_to_spans, extract_headers
 from store.runs.run_records import RunRecords
 
 from .fidelity import DIFFERENT, Fidelity, Loss, to_text
-from .uses import Use
+from .field_uses import Use
 
 if TYPE_CHECKING:
     import pyarrow as pa

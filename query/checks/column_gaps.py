@@ -7,6 +7,9 @@ filters, joins, groups or aggregates by the column silently omits those rows.
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
+from sharding.api.materialized import StepQuery
+from sharding.api.node import NodeApi
+from sharding.api.streams import ResultMetadata
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 from store.model.events import TimeRange
@@ -15,10 +18,6 @@ from store.model.schema import Schema
 from store.model.timestamps import format_timestamp_ms
 from store.query.planner import intersect
 from store.query.time_attributes import iter_bounds
-
-from ..api.materialized import StepQuery
-from ..api.node import NodeApi
-from ..api.streams import ResultMetadata
 
 
 @dataclass(frozen=True, slots=True)

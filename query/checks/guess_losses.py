@@ -26,11 +26,10 @@ from store.query.latest_records import select_latest
 from store.query.planner import PlanCounts, ScanPlan, intersect
 from store.runs.schema_evolution import StoredRun
 
-from ...syntax.number_texts import NUMBER
-from .decoder import Misfit, RecordDecoder
-from .edge_scan import EXCESS_MAX, EdgeScan, Limit
-from .fidelity import CUT, to_text
-from .search import SEARCHED, UNLIMITED
+from ..decoding.decoder import Misfit, RecordDecoder
+from ..decoding.edge_scan import EXCESS_MAX, SEARCHED, UNLIMITED, EdgeScan, Limit
+from ..decoding.fidelity import CUT, to_text
+from ..number_texts import NUMBER
 from .widening import find_rounded_value, list_guessed_columns
 
 LOST_DIGITS: Final = "a guessed attribute loses digits"

@@ -12,8 +12,6 @@ from sharding.api.node import NodeApi
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 
-from ..syntax.byte_texts import has_conversion
-
 CACHED_TEMPLATES: Final = 1_024
 _STRING: Final = re.compile(r"'(?>[^']|'')*+'")
 _BYTES: Final = r"""(?:(?:\w+\.|"[^"]+"\.)?\b_(?:key|value)\b|_headers\[[^]]*\]\)?\."?value\b"?)"""
@@ -38,6 +36,11 @@ def list_escape_advice(node: NodeApi, topics: Iterable[str]) -> list[TopicWarnin
         if definition is not None and _has_escaping_cast(definition.query.template):
             advice.append(_make_advice(name))
     return advice
+
+
+def has_conversion(template: str) -> bool:
+    """Return whether a template has an expression of `make_bytes` or `make_text` (`query/sql/syntax/byte_texts.py`)."""
+    return "'%5Cx(" in template or r"\\x(2[27])" in template
 
 
 @lru_cache(maxsize=CACHED_TEMPLATES)

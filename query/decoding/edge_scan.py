@@ -40,6 +40,10 @@ class Limit(NamedTuple):
         return (self.event_count is not None and event_count >= self.event_count) or size_bytes >= self.size_bytes
 
 
+SEARCHED: Final = Limit(1_000_000, 512 << 20)
+UNLIMITED: Final = Limit(None, float("inf"))
+
+
 def read_batches(
     scan: ScanPlan, span: TimeRange, limit: Limit, order: Order = Order.TIME_DESCENDING
 ) -> Iterator[pa.RecordBatch]:

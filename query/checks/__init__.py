@@ -1,0 +1,1 @@
+"""The checks that every reader of a topic runs, and whose warnings its result carries."""

@@ -1,0 +1,21 @@
+"""The uses of a field, which decide between the types that its values allow."""
+
+from enum import Flag, auto
+
+
+class Use(Flag):
+    NONE = 0
+    ARITHMETIC = auto()
+    """The values are computed with, or compared by size with a number that a double holds exactly."""
+    ORDER = auto()
+    """The values are sorted or compared by size, which is possible for both numbers and text."""
+    CAST = auto()
+    """The column itself is cast to a type other than JSON."""
+    DOCUMENT = auto()
+    """The values are read as JSON."""
+    OTHER = auto()
+    """The column is used in none of the ways above. For example, it is returned or grouped."""
+    NUMBER = auto()
+    """An expression may not accept text. This is assumed of every function that is not known to accept it."""
+    SPELLING = auto()
+    """The values are read as text, or equated with it."""
