@@ -14,6 +14,7 @@ from query.batched_result import BatchedResult
 from sharding.api.streams import ResultMetadata
 from store.errors import InvalidQueryError, UnreliableResultError
 from store.inspection.topic_warnings import TopicWarning
+from store.inspection.warning_codes import WarningCode
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -35,20 +36,20 @@ def check_warnings(warnings: Sequence[TopicWarning]) -> None:
     """Raise UnreliableResultError for the first warning that affects the result."""
     for one in warnings:
         if one.affects_result:
-            raise UnreliableResultError(f"{REJECTION} {one.message}", one.topic, one.command)
+            raise UnreliableResultError(f"{REJECTION} {one.message}", one.topic, one.command, one.code)
 
 
 def check_metadata(meta: ResultMetadata) -> None:
     """Raise UnreliableResultError if some data was unavailable, or if a warning affects the result."""
-    for kind, gaps in (
-        ("writer schemas", meta.freshness.missing_schemas),
-        ("partitions", meta.freshness.missing_partitions),
-        ("splits", meta.freshness.incomplete_splits),
+    for kind, gaps, code in (
+        ("writer schemas", meta.freshness.missing_schemas, WarningCode.MISSING_WRITER_SCHEMAS.text),
+        ("partitions", meta.freshness.missing_partitions, None),
+        ("splits", meta.freshness.incomplete_splits, None),
     ):
         if gaps:
             listed = ", ".join(map(str, gaps[:LISTED_GAPS_MAX]))
             raise UnreliableResultError(
-                f"{REJECTION} Some {kind} are unavailable ({listed}). Retry when they are back."
+                f"{REJECTION} Some {kind} are unavailable ({listed}). Retry when they are back.", code=code
             )
     check_warnings(meta.warnings)
 

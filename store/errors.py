@@ -112,10 +112,14 @@ class InvalidQueryError(StoreError):
 
 
 class UnreliableResultError(InvalidQueryError):
-    """In strict mode, a result may be wrong or incomplete. The message has the warning and its remedy."""
+    """In strict mode, a result may be wrong or incomplete. The message has the warning and its remedy.
 
-    def __init__(self, message: str, topic: str = "", command: str | None = None) -> None:
+    `code` is the code of that warning, or None if some partitions or splits were unavailable.
+    """
+
+    def __init__(self, message: str, topic: str = "", command: str | None = None, code: str | None = None) -> None:
         super().__init__(message)
+        self.code = code
         self.topic = topic
         self.command = command
 

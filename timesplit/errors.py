@@ -80,7 +80,12 @@ EXIT_PORT_IN_USE = 4
 
 
 class DataWarning(UserWarning):
-    """A query used an attribute that is null or in the wrong unit, or inserted rows are late or look wrong."""
+    """A query used an attribute that is null or in the wrong unit, or inserted rows are late or look wrong.
+
+    `code` identifies the cause of a query's warning, such as `mistyped_value`. It is None for an insert.
+    """
+
+    code: str | None = None
 
 
 class TimesplitError(RealPathError):

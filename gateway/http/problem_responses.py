@@ -8,6 +8,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from sharding import errors as sharding
+from store.errors import UnreliableResultError
 
 from .problems import PROBLEMS, RETRY_AFTER_S, HttpError, classify_error
 from .routing import find_allowed_methods
@@ -42,6 +43,8 @@ def error_response(error: Exception, *, status: int | None = None, **extensions:
     problem = classify_error(error)
     if isinstance(error, sharding.IndexingError):
         extensions["is_indexing"] = True
+    if isinstance(error, UnreliableResultError) and error.code is not None:
+        extensions["code"] = error.code
     return problem_response(status or problem.status, problem.title, str(error) or problem.title, **extensions)
 
 

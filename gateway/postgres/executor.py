@@ -79,9 +79,9 @@ class PortalExecutor:
                 SqlState.FAILED_TRANSACTION, "The transaction has failed, and runs no more statements. Send ROLLBACK."
             )
 
-    async def warn(self, state: SqlState, text: str, detail: str = "") -> None:
+    async def warn(self, state: SqlState, text: str, detail: str = "", warning_code: str | None = None) -> None:
         if self._state.settings["client_min_messages"].lower() != "error":
-            await self._send(messages.build_notice(state, text, detail=detail))
+            await self._send(messages.build_notice(state, text, detail=detail, warning_code=warning_code))
 
     async def plan(self, query: str, values: Parameters) -> SqlPlan:
         with self._admit():
@@ -249,7 +249,7 @@ class PortalExecutor:
 
     async def _send_warnings(self, warnings: Sequence[TopicWarning]) -> None:
         for warning in warnings:
-            await self.warn(SqlState.WARNING, warning.message, _describe_effect(warning))
+            await self.warn(SqlState.WARNING, warning.message, _describe_effect(warning), warning.code)
 
     async def _send_rows(
         self, portal: Portal, columns: Sequence[Column], rows_max: int | None, frame: Framer | None = None

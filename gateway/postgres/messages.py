@@ -259,18 +259,34 @@ def build_row_description(columns: Iterable[tuple[str, int, int, bool]]) -> byte
 
 
 def build_error(
-    sqlstate: str, message: str, severity: Literal["ERROR", "FATAL"] = "ERROR", *, routine: str | None = None
+    sqlstate: str,
+    message: str,
+    severity: Literal["ERROR", "FATAL"] = "ERROR",
+    *,
+    routine: str = "",
+    warning_code: str | None = None,
 ) -> bytes:
     fields = {b"S": severity, b"V": severity, b"C": sqlstate, b"M": message}
-    return _build_report(b"E", fields if routine is None else {**fields, b"R": routine})
+    return _build_report(b"E", fields, {b"H": _format_hint(warning_code), b"R": routine})
 
 
 def build_notice(
-    sqlstate: str, message: str, severity: Literal["NOTICE", "WARNING"] = "WARNING", *, detail: str = ""
+    sqlstate: str,
+    message: str,
+    severity: Literal["NOTICE", "WARNING"] = "WARNING",
+    *,
+    detail: str = "",
+    warning_code: str | None = None,
 ) -> bytes:
     fields = {b"S": severity, b"V": severity, b"C": sqlstate, b"M": message}
-    return _build_report(b"N", {**fields, b"D": detail} if detail else fields)
+    return _build_report(b"N", fields, {b"D": detail, b"H": _format_hint(warning_code)})
 
 
-def _build_report(kind: bytes, fields: Mapping[bytes, str]) -> bytes:
+def _format_hint(warning_code: str | None) -> str:
+    """The protocol has no field for a code other than SQLSTATE, and every driver shows the hint."""
+    return "" if warning_code is None else f"Warning code: {warning_code}"
+
+
+def _build_report(kind: bytes, required: Mapping[bytes, str], optional: Mapping[bytes, str]) -> bytes:
+    fields = {**required, **{code: text for code, text in optional.items() if text}}
     return build_message(kind, b"".join(code + _encode_text(text) for code, text in fields.items()) + b"\0")

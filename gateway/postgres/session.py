@@ -10,6 +10,7 @@ import anyio.to_thread
 
 from query.sql.service import SqlService
 from sharding.access.interfaces import Requester
+from store.errors import UnreliableResultError
 
 from . import messages
 from .errors import PostgresError, SqlState, StaleStatementError, describe_error
@@ -134,8 +135,9 @@ class Session:
                 error = PostgresError(SqlState.CANCELLED, f"canceling statement due to {cause}")
             self._state.is_failed = True
             self._on_error(error)
-            routine = error.ROUTINE if isinstance(error, StaleStatementError) else None
-            await self._send(messages.build_error(*describe_error(error), routine=routine))
+            routine = error.ROUTINE if isinstance(error, StaleStatementError) else ""
+            code = error.code if isinstance(error, UnreliableResultError) else None
+            await self._send(messages.build_error(*describe_error(error), routine=routine, warning_code=code))
             return False
         finally:
             self._deadline = None

@@ -91,6 +91,13 @@ class WarningCode(Enum):
         "Some stored values have not been checked since a schema change or an upgrade.",
         "Repeat the query later, or with a shorter time range.",
     )
+    MISSING_WRITER_SCHEMAS = Explanation(
+        Area.VALUES,
+        "unreadable",
+        "The schema registry has not delivered the schema of some Avro or Protobuf records. Python and strict mode use"
+        " this code, and other results list the ids under `missing_schemas`.",
+        "Repeat the query when the registry is back.",
+    )
     MIXED_TYPES = Explanation(
         Area.VALUES,
         "mistyped",

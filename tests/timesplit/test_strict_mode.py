@@ -116,6 +116,36 @@ def test_each_warning_says_whether_it_affects_the_result(node):
             connection.execute(f"DECLARE rows CURSOR FOR {SUM}")
 
 
+def test_every_interface_has_the_code_of_a_warning_and_of_its_rejection(node, tmp_path):
+    code = "mistyped_value"
+    request = urllib.request.Request(f"http://{node.http}/api/v1/sql?strict=false", SUM.encode())
+    with urllib.request.urlopen(request, timeout=60) as response:
+        [warning] = json.load(response)["meta"]["warnings"]
+    assert (warning["problem"], warning["code"]) == ("mistyped", code)
+    with pytest.raises(urllib.error.HTTPError) as raised:
+        urllib.request.urlopen(f"http://{node.http}/api/v1/sql", SUM.encode(), timeout=60)
+    with raised.value as response:
+        assert json.load(response)["code"] == code
+
+    with psycopg.connect(f"postgresql://al@{get_address(node, 'postgres')}", autocommit=True) as connection:
+        with pytest.raises(psycopg.DataError) as raised:
+            connection.execute(SUM)
+        hints = [raised.value.diag.message_hint]
+        connection.add_notice_handler(lambda notice: hints.append(notice.message_hint))
+        connection.execute("SET timesplit.strict = off")
+        connection.execute(SUM)
+        assert hints == [f"Warning code: {code}"] * 2
+
+    with timesplit.open(tmp_path) as embedded:
+        fill(embedded, "sales")
+        for database in (embedded, timesplit.connect(node.http)):
+            with pytest.warns(DataWarning) as caught:
+                database.aggregate("sales", "sum(qty)", strict=False)
+            with pytest.raises(UnreliableResultError) as raised:
+                database.aggregate("sales", "sum(qty)", strict=True)
+            assert [caught[0].message.code, raised.value.code] == [code, code]
+
+
 def test_the_switch_behaves_like_a_boolean_setting_of_postgresql(node):
     uri = f"postgresql://al@{get_address(node, 'postgres')}"
     with psycopg.connect(uri, options="--Timesplit.Strict=f", autocommit=True) as connection:

@@ -4,6 +4,7 @@ from http import HTTPStatus
 
 from gateway.http.problems import PROBLEMS, ProblemKind
 from sharding.errors import UnknownTopicError
+from store.errors import UnreliableResultError
 
 from ..clients.http_api import ProblemError
 from ..errors import LoginError, NodeRefusedError
@@ -20,4 +21,7 @@ def to_exception(rejection: ProblemError, *preferred: type[Exception]) -> Except
         return LoginError(rejection.detail)
     candidates = [kind for kind, problem in PROBLEMS if problem == ProblemKind(rejection.status, rejection.title)]
     kinds = [kind for kind in preferred if kind in candidates] or candidates
+    if kinds == [UnreliableResultError]:
+        code = rejection.problem.get("code")
+        return UnreliableResultError(rejection.detail, code=code if isinstance(code, str) else None)
     return kinds[0](rejection.detail) if len(kinds) == 1 else NodeRefusedError(str(rejection))

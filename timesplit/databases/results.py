@@ -16,7 +16,8 @@ from numpy.typing import NDArray
 
 from sharding.services.inserts import Duplicate as Duplicate  # noqa: PLC0414 - exported as timesplit.Duplicate
 from sharding.services.inserts import Stored
-from store.inspection.topic_warnings import METADATA_KEY
+from store.inspection.topic_warnings import METADATA_KEY, UNSPECIFIED
+from store.inspection.warning_codes import WarningCode
 from store.model.schema import Schema
 
 from ..errors import DataWarning
@@ -54,6 +55,7 @@ class _Warning(msgspec.Struct):
     message: str
     topic: str = ""
     command: str | None = None
+    code: str = UNSPECIFIED
 
 
 def read_arrow_result(content: bytes) -> "pa.Table":
@@ -82,20 +84,25 @@ def issue_warnings(table: "pa.Table") -> "pa.Table":
     metadata = dict(table.schema.metadata or {})
     encoded = metadata.pop(METADATA_KEY.encode(), None)
     found = [] if encoded is None else msgspec.json.decode(encoded, type=list[_Warning])
-    messages = [replace_commands(one.message, one.topic, one.command) for one in found]
+    issued = [_make_data_warning(one.code, replace_commands(one.message, one.topic, one.command)) for one in found]
     if missing := _MISSING_SCHEMAS.search(metadata.get(b"consistency", b"").decode()):
-        messages.append(
-            f"Attributes may be null because the schema registry has not delivered these schema ids: {missing[1]}"
-        )
-    for message in messages:
+        message = f"Attributes may be null because the schema registry has not delivered these schema ids: {missing[1]}"
+        issued.append(_make_data_warning(WarningCode.MISSING_WRITER_SCHEMAS.text, message))
+    for warning in issued:
         try:
-            warnings.warn(message, DataWarning, stacklevel=3)
+            warnings.warn(warning, stacklevel=3)
         except DataWarning:
             # `-W error` is meant for faults of the program. A producer's record must not make such a program fail.
             if any(action == "error" and category is DataWarning for action, _, category, _, _ in warnings.filters):
                 raise
-            log.warning("%s", message)
+            log.warning("%s", warning)
     return table if encoded is None else table.replace_schema_metadata(metadata)
+
+
+def _make_data_warning(code: str, message: str) -> DataWarning:
+    warning = DataWarning(message)
+    warning.code = code
+    return warning
 
 
 def issue_insert_warnings(messages: Sequence[str]) -> None:
