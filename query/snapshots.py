@@ -62,9 +62,13 @@ async def retry_after_damage(start_query: Callable[[], Awaitable[T]]) -> T:
     try:
         return await start_query()
     except NotReplicatedHereError as error:
-        if not isinstance(error.__cause__, DamagedRunError | DamagedPackError):
+        if not is_repairable_damage(error):
             raise
     return await start_query()
+
+
+def is_repairable_damage(error: Exception) -> bool:
+    return isinstance(error, NotReplicatedHereError) and isinstance(error.__cause__, DamagedRunError | DamagedPackError)
 
 
 def _find_hosts(node: NodeApi, name: str) -> frozenset[int]:

@@ -65,7 +65,7 @@ class AttributeWidener:
         """For each topic and column, the snapshot up to which there is no reason or no way to widen it."""
         self._doubles = BytesCache[tuple[UUID, str], int](CACHE_BYTES)
         """For each topic and column, the epoch from which it is known to be a double."""
-        self._epoch = 0
+        self.epoch = 0
 
     async def run(
         self,
@@ -73,17 +73,17 @@ class AttributeWidener:
         discard: Callable[[ResultT], Awaitable[None]] | None = None,
     ) -> ResultT:
         """Start a query, and start it once more if its warnings have made a guessed attribute wider."""
-        first_epoch = self._epoch
+        first_epoch = self.epoch
         result = await begin()
         is_final = False
         try:
-            is_final = not await self._widen(result.meta.warnings, first_epoch)
+            is_final = not await self.widen(result.meta.warnings, first_epoch)
         finally:
             if not is_final and discard is not None:
                 await discard(result)
         return result if is_final else await begin()
 
-    async def _widen(self, warnings: Sequence[TopicWarning], first_epoch: int) -> bool:
+    async def widen(self, warnings: Sequence[TopicWarning], first_epoch: int) -> bool:
         """Return whether a type behind a statement's warnings may have changed since it began in `first_epoch`."""
         is_changed = False
         for warning in warnings:
@@ -125,9 +125,9 @@ class AttributeWidener:
         known = self._doubles.get(key)
         if known is not None:
             return known
-        self._epoch += 1
-        self._doubles.put(key, self._epoch, ENTRY_BYTES)
-        return self._epoch
+        self.epoch += 1
+        self._doubles.put(key, self.epoch, ENTRY_BYTES)
+        return self.epoch
 
 
 def list_guessed_columns(topic: Topic, kind: AttributeType | None = None) -> list[str]:

@@ -24,20 +24,17 @@ from store.limits.lru_cache import BytesCache
 from store.model.events import TimeRange
 
 from ..batched_result import BatchedResult
-from ..snapshots import retry_after_damage, take_snapshots
+from ..snapshots import take_snapshots
 from .binding.bindings import HiddenName
 from .binding.overlays import Overlay, SnapshotChange
 from .binding.postgres.dialect import PostgresDialect
 from .binding.result_schema import Parameters, SqlPlan
-from .engine.earlier_statements import EarlierStatements
 from .engine.executor import StatementExecutor
-from .engine.open_results import make_room_for_retry
 from .engine.parser import CHARACTERS_MAX
 from .passes.draft import Draft, Purpose
 from .pushdown.constants import Constants
 from .pushdown.plan_cache import CACHE_BYTES
 from .sources.fields.attribute_types import NewAttributes
-from .sources.fields.source import MisfitError
 from .stages.analysis import AnalyzedStatement, analyze
 from .stages.authorization import authorize
 from .stages.definition import build_template, choose_attributes
@@ -49,11 +46,12 @@ from .stages.literal_results import selects_only_literals
 from .stages.request import SqlContext, StatementRequest, compare_zone, make_inputs
 from .stages.resolution import check_hidden_fields, report_hidden_fields, resolve_fields
 from .stages.results import finish_query, finish_step
+from .stages.retries import Retries
 from .stages.session import configure_for_description, configure_for_query, configure_for_step
 from .stages.snapshots import open_for_definition, open_for_description, open_for_query, open_for_step
 from .stages.tables import open_tables
 from .syntax.constant_times import StatementInputs
-from .syntax.errors import SqlMemoryError, reject_deep_statements
+from .syntax.errors import reject_deep_statements
 
 T = TypeVar("T")
 ComputeCurrent = Callable[["SqlService", str, TimeRange, Requester | None], Awaitable[Overlay]]
@@ -182,8 +180,9 @@ class SqlService:
         ticket = get_ticket()
         zone = _choose_zone(dialect, step_zone or UTC)
 
-        async def attempt(*, is_exhaustive: bool) -> BatchedResult:
-            request = self._make_request(requester, dialect, parameters, make_inputs(parameters, zone, untyped))
+        async def attempt(is_exhaustive: bool) -> BatchedResult:
+            inputs = make_inputs(parameters, dialect, zone, untyped)
+            request = self._make_request(requester, dialect, parameters, inputs)
             if checks_overflow:
                 request = request._replace(checks_overflow=True)
             run = _Run(step_zone is not None, overlays or {}, is_exhaustive)
@@ -193,50 +192,10 @@ class SqlService:
                 request.executor.close()  # After a success, the result's batches do this.
                 raise
 
-        async def attempt_with_room(*, is_exhaustive: bool) -> BatchedResult:
-            earlier = EarlierStatements(self._context.engine, ticket)
-            try:
-                return await attempt(is_exhaustive=is_exhaustive)
-            except SqlMemoryError:
-                # Unread results or earlier statements may hold the memory.
-                if not (await make_room_for_retry(self._context.engine, ticket) or await earlier.wait()):
-                    raise
-            return await attempt(is_exhaustive=is_exhaustive)
-
-        async def attempt_with_fitting_types() -> BatchedResult:
-            try:
-                return await retry_after_damage(partial(attempt_with_room, is_exhaustive=False))
-            except MisfitError as error:
-                # A record outside the sample needs a wider type for an undeclared field.
-                if is_announced or not error.can_widen:
-                    raise
-            return await retry_after_damage(partial(attempt_with_room, is_exhaustive=True))
-
+        retries = Retries(self._context, ticket, is_announced=is_announced, is_step=step_zone is not None)
         with reject_deep_statements():
-            # A step must keep the types of its definition, so it widens attributes itself.
-            is_client = step_zone is None
-            client_attempt = partial(self._retry_after_widening, attempt_with_fitting_types, is_announced=is_announced)
-            result = await ticket.start(client_attempt if is_client else attempt_with_fitting_types)
+            result = await ticket.start(partial(retries.run, attempt))
         return msgspec.structs.replace(result, batches=GuardedBatches(result.batches, ticket))
-
-    async def _retry_after_widening(
-        self, begin: Callable[[], Awaitable[BatchedResult]], *, is_announced: bool
-    ) -> BatchedResult:
-        """Start a statement, and start it once more if its warnings have made a guessed attribute wider."""
-        discarded: list[BatchedResult] = []
-
-        async def discard(result: BatchedResult) -> None:
-            discarded.append(result)
-            await result.batches.aclose()
-
-        wider = await self._context.widener.run(begin, discard)
-        if is_announced and discarded and wider.schema != discarded[0].schema:
-            await wider.batches.aclose()
-            raise InvalidQueryError(
-                "A first fraction has made a long attribute a double since the result's types were sent. Run the"
-                " statement again."
-            )
-        return wider
 
     async def plan(
         self,
@@ -338,7 +297,7 @@ class SqlService:
         self, requester: Requester | None, dialect: PostgresDialect | None, parameters: Parameters
     ) -> Generator[StatementRequest]:
         """Make the request for a statement that returns no rows, and so ends with the block."""
-        inputs = make_inputs(parameters, _choose_zone(dialect, UTC))
+        inputs = make_inputs(parameters, dialect, _choose_zone(dialect, UTC))
         request = self._make_request(requester, dialect, parameters, inputs)
         with closing(request.executor):
             yield request

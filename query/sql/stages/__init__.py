@@ -13,7 +13,8 @@
 | Stream the rows | `results.py` | `BatchedResult` |
 
 A statement that is only described ends in `description.py` instead of the last three, and the query of a new
-materialized view in `definition.py`. `explain_path.py` follows the last stage of an EXPLAIN.
+materialized view in `definition.py`. `explain_path.py` follows the last stage of an EXPLAIN. `retries.py` repeats
+the stages for one of four reasons.
 
 Each result is complete and immutable, with one exception: a copy of the syntax tree would need a new binding, so the
 fields and the passes rewrite it in place. An `AnalyzedStatement` therefore goes through the later stages only
