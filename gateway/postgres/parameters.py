@@ -1,6 +1,7 @@
 """Decoding of the parameters of a Bind message into the values that `SqlService` takes.
 
-Values that Python lacks, namely infinite times and intervals with months, become text, which DuckDB converts.
+Values that Python lacks, namely infinite times and intervals with months, become text, which DuckDB converts. Times
+such as 'now' stay text too, so that the statement computes them from its own `now()`.
 """
 
 import math
@@ -19,6 +20,8 @@ from query.sql.binding.postgres import types
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.binding.postgres.types import BY_OID, PgType
 from query.sql.binding.postgres.zones import localize
+from query.sql.syntax.iso_intervals import parse_iso_interval
+from query.sql.syntax.relative_times import parse_relative_time
 from query.sql.syntax.time_spellings import respell_time
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.model.timestamps import NanosecondTime
@@ -132,6 +135,9 @@ def _parse_timestamp(text: str, kind: PgType, session_zone: tzinfo) -> object:
     """Parse a date or timestamp. As in PostgreSQL, the types without a time zone ignore one."""
     if text.lower() in _INFINITE_TIMES:
         return text.lower()
+    relative = parse_relative_time(text)
+    if relative is not None:
+        return relative.spell_day() if kind is types.DATE else text
     if (found := _TIMESTAMP.fullmatch(respell_time(text, "TIMESTAMP"))) is None:
         raise ValueError("use ISO 8601 and a year from 1 to 9999")
     day, clock, below_us, zone = found.groups("")
@@ -146,7 +152,15 @@ def _parse_timestamp(text: str, kind: PgType, session_zone: tzinfo) -> object:
     return NanosecondTime.of(parsed, nanosecond) if nanosecond else parsed
 
 
+def _parse_time(text: str) -> time | str:
+    return text if text.lower() in {"24:00:00", "now"} else time.fromisoformat(text).replace(tzinfo=None)
+
+
 def _parse_interval(text: str, zone: tzinfo) -> timedelta | str:
+    fields = parse_iso_interval(text)
+    if fields is not None and not fields.months:
+        total = timedelta(days=fields.days, microseconds=fields.us)
+        return total if zone is UTC or total.days == fields.days else fields.spell()
     text = respell_time(text, "INTERVAL")
     if not text or (found := _INTERVAL.fullmatch(text)) is None:
         return text.replace(" +", " ")  # DuckDB accepts no plus sign.
@@ -259,7 +273,7 @@ _PARSERS: Final[Mapping[int, Callable[[str], object]]] = {
     types.FLOAT4.oid: lambda text: struct.unpack("!f", struct.pack("!f", float(text)))[0],
     types.FLOAT8.oid: float,
     types.NUMERIC.oid: _parse_numeric,
-    types.TIME.oid: lambda text: text if text == "24:00:00" else time.fromisoformat(text).replace(tzinfo=None),
+    types.TIME.oid: _parse_time,
     types.UUID.oid: UUID,
 }
 _NUMBER_LAYOUTS: Final = {

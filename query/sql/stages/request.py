@@ -123,9 +123,13 @@ async def compare_zone(request: StatementRequest) -> StatementRequest:
     return request._replace(inputs=replace(request.inputs, disputed_years=years)) if years else request
 
 
-def make_inputs(parameters: Parameters, zone: tzinfo, untyped: frozenset[str] = frozenset()) -> StatementInputs:
+def make_inputs(
+    parameters: Parameters, dialect: PostgresDialect | None, zone: tzinfo, untyped: frozenset[str] = frozenset()
+) -> StatementInputs:
     """Fix the values of the parameters and of `now()` for one attempt."""
-    return StatementInputs(time.time_ns() // 1_000, name_parameters(parameters), zone=zone, untyped=untyped)
+    now_us = time.time_ns() // 1_000
+    is_postgresql = dialect is not None and dialect.is_postgresql
+    return StatementInputs(now_us, name_parameters(parameters), zone=zone, untyped=untyped, is_postgresql=is_postgresql)
 
 
 def name_parameters(parameters: Parameters) -> Mapping[str, object]:

@@ -13,7 +13,9 @@ from typing import Final
 from store.model.events import ALL_TIME, TimeRange
 
 from ...number_texts import NUMBER
+from .iso_intervals import parse_iso_interval
 from .local_clocks import CLOCK_UNITS, add_months, truncate_clock
+from .relative_times import NOW, RelativeTime, parse_relative_time
 from .syntax_tree import Json, get_node, get_nodes, get_text
 from .time_macros import TO_INSTANT
 
@@ -76,6 +78,8 @@ class StatementInputs:
     """The parameters whose types the client has left to the node."""
     disputed_years: frozenset[int] = frozenset()
     """The years in which DuckDB's database has other rules for `zone`. Their local times are not folded."""
+    is_postgresql: bool = False
+    """Whether 'today' is a time and 'P1D' an interval. Time ranges are folded before the translation replaces them."""
 
     def read_literal(self, constant: Json) -> tuple[str, str]:
         """Return the kind and the text of a literal, or empty strings for any other expression."""
@@ -95,7 +99,7 @@ def fold_timestamp_us(expression: Json, inputs: StatementInputs, local: tzinfo |
     local = local or inputs.zone
     match expression.get("class"):
         case "CONSTANT":
-            return _parse_text_us(read_text(expression, inputs), TIMESTAMP_PATTERN, local, inputs)
+            return _fold_text_us(read_text(expression, inputs), inputs, local)
         case "PARAMETER":
             value = inputs.parameters.get(get_text(expression, "identifier"))
             if isinstance(value, datetime):
@@ -107,7 +111,7 @@ def fold_timestamp_us(expression: Json, inputs: StatementInputs, local: tzinfo |
                 )
             if type(value) is date:
                 return _parse_text_us(str(value), _DATE, local, inputs)
-            return _parse_text_us(read_text(expression, inputs), TIMESTAMP_PATTERN, local, inputs)
+            return _fold_text_us(read_text(expression, inputs), inputs, local)
         case "CAST":
             return _fold_cast_us(expression, inputs, local)
         case _:
@@ -161,7 +165,9 @@ def _spell_time(expression: Json, inputs: StatementInputs) -> str | None:
 
 def _fold_interval(expression: Json, units: Mapping[str, int], inputs: StatementInputs) -> int | None:
     if get_cast_type(expression) == "INTERVAL" or expression.get("class") == "CONSTANT":
-        return _parse_interval(_spell_time(get_node(expression, "child") or expression, inputs) or "", units)
+        text = _spell_time(get_node(expression, "child") or expression, inputs) or ""
+        iso_interval = parse_iso_interval(text) if inputs.is_postgresql else None
+        return _parse_interval(text if iso_interval is None else iso_interval.spell(), units)
     unit, arguments = units.get(get_text(expression, "function_name")), get_arguments(expression)
     if unit is None or len(arguments) != 1:
         return None
@@ -209,6 +215,25 @@ def _strip_casts(value: Json) -> Json:
             return value
 
 
+def _fold_text_us(text: str | None, inputs: StatementInputs, local: tzinfo) -> int | None:
+    relative = _read_relative_time(text, inputs)
+    if relative is None:
+        return _parse_text_us(text, TIMESTAMP_PATTERN, local, inputs)
+    if relative == NOW:
+        return inputs.now_us
+    clock = _fold_relative_clock(relative, inputs)
+    return None if clock is None else _to_epoch_us(clock, local, inputs)
+
+
+def _read_relative_time(text: str | None, inputs: StatementInputs) -> RelativeTime | None:
+    return parse_relative_time(text) if text and inputs.is_postgresql else None
+
+
+def _fold_relative_clock(relative: RelativeTime, inputs: StatementInputs) -> datetime | None:
+    now = _to_clock(inputs.now_us, inputs.zone, inputs)
+    return None if now is None else relative.resolve(now)
+
+
 def _fold_cast_us(cast: Json, inputs: StatementInputs, local: tzinfo) -> int | None:
     pattern, child = _LITERAL_PATTERNS.get(get_cast_type(cast)), get_node(cast, "child")
     if pattern is None:
@@ -218,11 +243,15 @@ def _fold_cast_us(cast: Json, inputs: StatementInputs, local: tzinfo) -> int | N
     if pattern is TIMESTAMP_PATTERN:
         return fold_timestamp_us(child, inputs)
     text = _spell_time(child, inputs)
-    if text is not None:
+    relative = _read_relative_time(text, inputs)
+    if relative is not None:
+        clock = _fold_relative_clock(relative, inputs)
+    elif text is not None:
         return _parse_text_us(text.removesuffix("Z") if pattern.fullmatch(text) else None, pattern, local, inputs)
-    if pattern is _LOCAL and inputs.zone is UTC:
+    elif pattern is _LOCAL and inputs.zone is UTC:
         return fold_timestamp_us(child, inputs)
-    clock = _to_clock(fold_timestamp_us(child, inputs, local), _find_zone(child, inputs, local), inputs)
+    else:
+        clock = _to_clock(fold_timestamp_us(child, inputs, local), _find_zone(child, inputs, local), inputs)
     if clock is not None and pattern is _DATE:
         clock = truncate_clock(clock, "day")
     return None if clock is None else _to_epoch_us(clock, local, inputs)

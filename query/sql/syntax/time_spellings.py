@@ -4,6 +4,8 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from .iso_intervals import parse_iso_interval
+
 
 class Spelling(NamedTuple):
     """`shape` matches the whole texts to which the `repairs` apply. Python and RE2 read all patterns alike."""
@@ -51,6 +53,9 @@ SPELLINGS: Final = {
 
 def respell_time(text: str, kind: str) -> str:
     """Return a text as DuckDB accepts it for one of the types in `SPELLINGS`. Any other text stays as it is."""
+    iso_interval = parse_iso_interval(text) if kind == "INTERVAL" else None
+    if iso_interval is not None:
+        return iso_interval.spell()
     found = None if kind == "INTERVAL" else re.fullmatch(TWELVE_HOURS, text)
     if found is not None:
         date, hour, rest, half, zone = found.groups()

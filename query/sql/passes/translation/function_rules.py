@@ -20,7 +20,7 @@ from .numbers import UNSCALED
 from .row_values import has_table_rows, list_member_keys, print_row, reject_row
 from .rule_actions import COMPARISONS, TEXT, flatten_operand, guard, read_constant, reject, with_constant
 from .rules import BOTH, Call, Rule
-from .time_texts import convert_text, convert_twelve_hours, respell_constants
+from .time_texts import convert_text, convert_twelve_hours, replace_relative_times, respell_constants
 
 _ARRAY: Final = r"\S+\]"
 _NESTED_JSON: Final = 'again("~nested_json"({}))'
@@ -498,6 +498,7 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
 )  # fmt: skip
 _TIME_RULES: Final[tuple[Rule, ...]] = (
     Rule("::TIMESTAMP ::TIMESTAMPTZ ::TIME", None, _round_time),
+    Rule(_READING_TIMES, None, replace_relative_times),
     Rule(_READING_TIMES, None, respell_constants),
     Rule(_READING_TIMES, None, _read_time_literals),
     Rule(f"{_TIME_CASTS} ::TIME", "VARCHAR", _cast_text_to_time),

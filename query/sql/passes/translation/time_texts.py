@@ -2,7 +2,8 @@
 
 from functools import partial
 
-from ...syntax.expressions import make_cast, wrap
+from ...syntax.expressions import make_cast, replace_node, wrap
+from ...syntax.relative_times import NOW, RelativeTime, parse_relative_time
 from ...syntax.time_spellings import SPELLINGS, TWELVE_HOURS, respell_time
 from ..local_times import replace_text
 from .rules import Call
@@ -21,6 +22,39 @@ def respell_constants(call: Call) -> None:
         replace_text(operand, respelled)
         if operand["class"] != "CONSTANT":  # Unlike a literal, it is no longer converted implicitly.
             wrap(operand, partial(make_cast, type_name=kind.replace("_NS", "TZ")))
+
+
+def replace_relative_times(call: Call) -> str | None:
+    """Compute 'now', 'today' and the like from `now()`, so that no plan or template holds a time that goes stale."""
+    for position, operand in enumerate(call.operands):
+        relative = parse_relative_time(call.read_text(operand) or "")
+        kind = None if relative is None else _find_target_type(call, position)
+        template = None if relative is None or kind is None else _spell_relative_time(relative, kind)
+        if template is None:
+            continue
+        if operand["class"] != "CONSTANT":  # DuckDB rejects the value of a parameter that the statement lacks.
+            template = f"CASE WHEN $1::VARCHAR IS NOT NULL THEN {template} END"
+        if call.name.startswith("::"):
+            return template
+        is_subtracted = (call.name, position) == ("-", 1)
+        if not is_subtracted:  # A later rule casts that text, which also gives the difference its type.
+            replace_node(operand, call.fill(template, {**operand}))
+    return None
+
+
+def _spell_relative_time(relative: RelativeTime, kind: str) -> str | None:
+    """Return an expression that `constant_times.py` can fold, or None if the type does not accept the literal."""
+    if kind == "INTERVAL" or (kind == "TIME" and relative != NOW):
+        return None
+    if relative.clock is None:
+        spellings = {"DATE": "now()::DATE", "TIMESTAMP": "now()::TIMESTAMP", "TIME": "now()::TIMESTAMP::TIME"}
+        return spellings.get(kind, "now()")
+    clock = relative.clock
+    clock_us = ((clock.hour * 60 + clock.minute) * 60 + clock.second) * 1_000_000 + clock.microsecond
+    local_time = f"now()::DATE + INTERVAL '{relative.days} days'"
+    if clock_us:
+        local_time += f" + to_microseconds({clock_us})"
+    return f"({local_time})::{kind.removesuffix('_NS')}"
 
 
 def convert_text(kind: str, template: str) -> str:

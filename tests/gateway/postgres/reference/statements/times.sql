@@ -74,3 +74,22 @@ SELECT v::timestamp, v::timestamptz, v::date FROM (VALUES ('2026-01-05 12:00 AM'
 SELECT timestamp '2026-01-05 13:00 PM'
 SELECT count(*) FROM t WHERE _ts > '2025-12-31 11:45 AM'
 SELECT count(*) FROM t WHERE _ts > '2025-12-31 11:45 PM'
+SELECT interval 'P1D', interval 'PT1H30M', interval 'P1Y2M3W4DT5H6M7.5S', 'P-1Y2M-3DT-4H5M'::interval, interval 'PT', interval 'P1DT', interval 'PT36H'
+SELECT interval 'P1.5Y', interval 'P0.3Y', interval 'P1.55M', interval 'P-1.5W', interval 'P.25D', interval 'PT1.5H0.5M', interval 'PT-0.0000016S', interval 'P1D1D1Y'
+SELECT interval 'P0001-02-03T04:05:06', interval 'P00010203T040506', interval 'P0001-02', interval 'P2', interval 'PT04:05', interval 'P1DT04:05:06.5', interval 'P1--2-3T4H'
+SELECT _ts + 'P1D', _ts - interval 'P1MT1H', time '10:00' + interval 'PT5M', _ts - timestamptz '2026-01-01' > 'P30D', date_bin('PT6H', _ts, timestamptz '2000-01-01') FROM t ORDER BY id
+SELECT id FROM t WHERE _ts >= timestamptz '2026-03-29 12:00' - interval 'P1D' ORDER BY id
+SELECT count(*) FROM generate_series(timestamptz '2026-03-28', timestamptz '2026-03-30', 'PT12H')
+SELECT interval 'P'
+SELECT interval 'p1d'
+SELECT interval 'P1H'
+SELECT interval 'P99999999999D'
+SELECT timestamptz 'now' = now(), ' NOW '::timestamp = now()::timestamp, date 'now' = current_date, time 'now' = now()::time, 'now'::timestamptz(0) = now()::timestamptz(0)
+SELECT date 'Today' - current_date, 'tomorrow'::date - 'yesterday', 'tomorrow' - current_date, timestamp 'yesterday' - 'today 10:00:01.5', date 'today 23:59' - date 'now'
+SELECT timestamptz 'today' = date_trunc('day', now()), timestamptz 'tomorrow 9:30' = current_date + 1 + time '09:30', now() - 'now', now() BETWEEN 'today' AND 'tomorrow'
+SELECT current_date IN ('yesterday', 'today'), coalesce(NULL::date, 'today') - current_date, greatest(current_date, 'tomorrow') - current_date, now()::time = 'now', extract(hour FROM timestamp 'today')
+SELECT count(*) FROM generate_series(timestamp 'yesterday', 'tomorrow', interval 'P1D')
+SELECT 'today', 'now'::text, count(*) FILTER (WHERE tag < 'today'), max(coalesce(tag, 'today')), 'P1D' FROM t
+SELECT time 'today'
+SELECT interval 'now'
+SELECT timestamp 'now 10:00'
