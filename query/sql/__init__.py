@@ -7,6 +7,7 @@ it in this list:
 - `passes/` checks and rewrites a statement's syntax tree, in the order of `passes/pipeline.py`.
 - `sources/` has the tables that are more than a topic's attributes: undeclared fields, `__latest`, views and patterns.
 - `pushdown/` translates a SELECT into a query of the store, and caches the plans of whole statements.
+- `analysis/` says what expressions mean: the table of functions, types, and the lineage of columns.
 - `binding/` resolves the names of tables and columns, also those of PostgreSQL's catalog.
 - `engine/` runs DuckDB in a worker process, and talks to it.
 - `syntax/` reads and builds SQL text and syntax trees.

@@ -1,0 +1,289 @@
+"""The types of expressions as values, derived from their form and from `functions.py`. Pure.
+
+This also works in a statement that DuckDB cannot bind yet. It tells text, bytes, lists and structs apart, and marks
+what DuckDB's types do not show. Where the form does not decide, a pass can add the types of DuckDB's plan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final, cast
+
+from store.model.fields import AttributeType
+
+from ..binding.bindings import Binding, Column
+from ..syntax.constant_times import StatementInputs, get_arguments, read_text
+from ..syntax.expressions import get_function, get_string, list_alike
+from ..syntax.syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text, walk
+from .functions import Flow, Function, Trait, get_row
+from .lineage import TEXT_TYPES, Value, list_operands
+
+
+class Kind(Enum):
+    """The outermost part of a type. The values of the first four are DuckDB's names."""
+
+    BLOB = "BLOB"
+    TEXT = "VARCHAR"
+    LIST = "LIST"
+    NULL = "NULL"
+    LITERAL = "a text literal or parameter, which takes the type of its context"
+    OTHER = "any other type"
+    UNKNOWN = "a type that the form does not show"
+
+
+@dataclass(frozen=True, slots=True)
+class SqlType:
+    kind: Kind
+    element: SqlType | None = None
+    members: Mapping[str, SqlType] = field(default_factory=dict[str, "SqlType"])
+    """The members of a struct by their folded names."""
+    is_json: bool = False
+    """Whether the text has DuckDB's type JSON, whose subscripts read elements and members."""
+    json_columns: tuple[Column, ...] = ()
+    """The stored JSON columns whose values the text may be. For DuckDB, they are plain text."""
+
+
+_BLOB: Final = SqlType(Kind.BLOB)
+_TEXT: Final = SqlType(Kind.TEXT)
+_NULL: Final = SqlType(Kind.NULL)
+_OTHER: Final = SqlType(Kind.OTHER)
+_UNKNOWN: Final = SqlType(Kind.UNKNOWN)
+_HEADER: Final = SqlType(Kind.OTHER, members={"key": _TEXT, "value": _BLOB})
+_RECORD_TYPES: Final = {"_key": _BLOB, "_value": _BLOB, "_headers": SqlType(Kind.LIST, _HEADER)}
+RECORD_COLUMNS: Final = frozenset(_RECORD_TYPES)
+_CAST_KINDS: Final = {
+    **dict.fromkeys(TEXT_TYPES, Kind.TEXT),
+    **dict.fromkeys(("BINARY", "BLOB", "BYTEA", "VARBINARY"), Kind.BLOB),
+}
+_PLANNED_KINDS: Final = {kind.value: kind for kind in (Kind.BLOB, Kind.TEXT, Kind.LIST, Kind.NULL)}
+_RESULTS: Final = {Trait.TEXT_RESULT: _TEXT, Trait.BYTES_RESULT: _BLOB, Trait.COUNT_RESULT: _OTHER}
+
+
+def get_cast_target(expression: Json) -> Kind:
+    """Return TEXT or BLOB for a CAST or TRY_CAST to such a type, or else OTHER."""
+    name = get_text(get_node(expression, "type_expr"), "type_name")
+    return _CAST_KINDS.get(name.upper(), Kind.OTHER)
+
+
+def is_cast_to_texts(expression: Json) -> bool:
+    """Return whether a cast writes as text any bytes that are inside its operand."""
+    names = {get_text(node, "type_name").upper() for node in walk(get_node(expression, "type_expr"))}
+    targets = {_CAST_KINDS.get(name) for name in names}
+    keeps_bytes = Kind.BLOB in targets or not names.isdisjoint(("JSON", "UUID", "BIT"))
+    return names - {""} == {"JSON"} or (Kind.TEXT in targets and not keeps_bytes)
+
+
+def list_choices(expression: Json) -> Sequence[Json]:
+    """Return the operands of which CASE, COALESCE or a similar call returns one."""
+    function = get_function(expression)
+    if function == "if":
+        return get_arguments(expression)[1:]
+    is_comparison = get_text(expression, "type").startswith("COMPARE_") or function == "nullif"
+    return [] if is_comparison else list_alike(expression)
+
+
+class TypeFinder:
+    """Finds and remembers the types of one statement's expressions and columns, until its tree changes."""
+
+    def __init__(self, binding: Binding, inputs: StatementInputs) -> None:
+        self._binding = binding
+        self._inputs = inputs
+        self._types: dict[int, SqlType] = {}
+
+    def add_planned(self, planned: Mapping[int, Json]) -> None:
+        """Take over the types of DuckDB's plan, which are keyed by the ids of their expressions."""
+        self._types = {number: known for number, known in self._types.items() if known.kind is not Kind.UNKNOWN}
+        for number, tree in planned.items():
+            kind = _PLANNED_KINDS.get(get_text(tree, "id"), Kind.OTHER)
+            if self._types.get(number, _UNKNOWN).kind is not kind:
+                self._types[number] = SqlType(kind)
+
+    def find(self, value: Value) -> SqlType:
+        if id(value) not in self._types:
+            self._types[id(value)] = _NULL  # A recursive query takes its types from its first part.
+            self._types[id(value)] = self._find_column(value) if isinstance(value, Column) else self._derive(value)
+        return self._types[id(value)]
+
+    def find_kind(self, value: Value) -> Kind:
+        return self.find(value).kind
+
+    def may_be_record_bytes(self, value: Json) -> bool:
+        """Return whether an expression may be a BLOB that is computed from a key, a value or a header."""
+        return self.find_kind(value) in {Kind.BLOB, Kind.UNKNOWN} and self._reads_record_bytes(value)
+
+    def may_contain_record_bytes(self, value: Json) -> bool:
+        """Return whether an expression may be a list, a struct or a map with bytes of a key, a value or a header."""
+        if value["class"] in {"CONSTANT", "PARAMETER", "STAR"}:
+            return False
+        return self.find_kind(value) in {Kind.LIST, Kind.OTHER, Kind.UNKNOWN} and self._reads_record_bytes(value)
+
+    def _reads_record_bytes(self, value: Json) -> bool:
+        inputs = self._binding.list_inputs(value)
+        return any(column.stored is None or column.stored.stored in RECORD_COLUMNS for column in inputs)
+
+    def _find_column(self, column: Column) -> SqlType:
+        if column.stored is not None:
+            kind = column.stored.kind
+            if kind is None:
+                return _RECORD_TYPES.get(column.stored.stored, _OTHER)
+            if kind is AttributeType.JSON:
+                return SqlType(Kind.TEXT, json_columns=(column,))
+            return _TEXT if kind.is_text else _OTHER
+        if column.inputs:
+            return _unite([self.find(origin) for origin in column.list_origins()])
+        if column.expression is None:
+            return _RECORD_TYPES.get(fold_name(column.name), _UNKNOWN) if column.table else _UNKNOWN
+        computed = self.find(column.expression)
+        return _TEXT if computed.kind is Kind.LITERAL else computed
+
+    def _derive(self, node: Json) -> SqlType:
+        if read_text(node, self._inputs) is not None:
+            return SqlType(Kind.LITERAL)
+        if node["class"] == "CONSTANT":
+            return _NULL if get_node(node, "literal").get("kind") == "NULL_LITERAL" else _OTHER
+        if node["class"] == "PARAMETER":
+            return _find_value_type(self._inputs.parameters.get(get_text(node, "identifier")))
+        if node["class"] == "CAST":
+            is_json = get_text(get_node(node, "type_expr"), "type_name").upper() == "JSON"
+            return SqlType(Kind.TEXT, is_json=True) if is_json else SqlType(get_cast_target(node))
+        column = self._binding.resolve(node)
+        if column is not None:
+            return self.find(column)
+        if node["class"] == "COLUMN_REF":
+            return self._derive_reference(node)
+        if "function_name" in node:
+            return self._derive_call(node)
+        return self._derive_operator(node)
+
+    def _derive_reference(self, node: Json) -> SqlType:
+        """Derive the type of a struct's member, as in `header.key`, or of a lambda's parameter."""
+        path = get_strings(node, "column_names")
+        receiver = self._binding.receivers.get(id(node))
+        if receiver is not None:
+            return _extract(self.find(receiver), path[-1])
+        call = self._binding.lambda_calls.get(id(node))
+        iterated = list_operands(call, self._binding) if call is not None and len(path) == 1 else []
+        return _extract(self.find(iterated[0]), None) if iterated else _UNKNOWN
+
+    def _derive_operator(self, node: Json) -> SqlType:
+        children = get_nodes(node, "children")
+        match node["type"]:
+            case "ARRAY_EXTRACT" | "STRUCT_EXTRACT":
+                return _extract(self.find(children[0]), get_string(children[1]))
+            case "ARRAY_SLICE":
+                return self._keep_list(children[:1])
+            case "ARRAY_CONSTRUCTOR":
+                return SqlType(Kind.LIST, self._choose(children))
+            case "OPERATOR_TRY":
+                return self._choose(children)
+            case _:
+                return self._choose(list_choices(node))
+
+    def _derive_call(self, call: Json) -> SqlType:
+        row = get_row(call)
+        for trait, result in _RESULTS.items():
+            if trait in row.traits:
+                return result
+        operands = list_operands(call, self._binding)
+        if get_function(call) == "||":
+            return self._derive_concatenation(operands)
+
+        sources = row.sources.select(operands)
+        match row.flow:
+            case Flow.RETURNS:
+                return _apply_count(row, operands, self._choose(sources))
+            case Flow.LISTS:
+                return SqlType(Kind.LIST, self._choose(sources))
+            case Flow.KEEPS:
+                return self._keep_list(sources)
+            case Flow.PACKS:
+                return SqlType(Kind.OTHER, members=self._find_members(call))
+            case Flow.EXTRACTS:
+                return self._derive_extraction(row, operands)
+            case _:
+                return _UNKNOWN
+
+    def _derive_concatenation(self, operands: Sequence[Value]) -> SqlType:
+        kinds = {self.find_kind(operand) for operand in operands}
+        if kinds == {Kind.BLOB}:
+            return _BLOB
+        return _TEXT if kinds & {Kind.TEXT, Kind.LITERAL} else _UNKNOWN
+
+    def _derive_extraction(self, row: Function, operands: Sequence[Value]) -> SqlType:
+        has_options = Trait.UNNESTS in row.traits and len(operands) > 1  # They can unnest several levels.
+        if not operands or has_options:
+            return _UNKNOWN
+        subscript = operands[-1]
+        return _extract(self.find(operands[0]), None if isinstance(subscript, Column) else get_string(subscript))
+
+    def _find_members(self, call: Json) -> dict[str, SqlType]:
+        named = [argument for argument in get_nodes(call, "arguments") if "name" in argument]
+        return {
+            fold_name(get_text(argument, "name")): self._choose([get_node(argument, "expression")])
+            for argument in named
+        }
+
+    def _keep_list(self, operands: Sequence[Value]) -> SqlType:
+        kept = self._choose(operands)
+        return kept if kept.kind is Kind.LIST else _UNKNOWN
+
+    def _choose(self, choices: Iterable[Value]) -> SqlType:
+        return _unify([self.find(choice) for choice in choices])
+
+
+def _find_value_type(value: object) -> SqlType:
+    if value is None:
+        return _NULL
+    if isinstance(value, list):
+        has_text = any(isinstance(element, str) for element in cast("list[object]", value))
+        return SqlType(Kind.LIST, _TEXT if has_text else _OTHER)
+    return _BLOB if isinstance(value, bytes) else _OTHER
+
+
+def _extract(container: SqlType, member: str | None) -> SqlType:
+    if container.kind is Kind.LIST:
+        return container.element or _UNKNOWN
+    return container.members.get(fold_name(member or ""), _UNKNOWN)
+
+
+def _apply_count(row: Function, operands: Sequence[Value], chosen: SqlType) -> SqlType:
+    """Return the type of a call that chooses one value, unless a further argument asks for a list of them."""
+    if Trait.TOP_N in row.traits:
+        ordered_position = 2 if Trait.ORDERS_SECOND in row.traits else 1
+        return SqlType(Kind.LIST, chosen) if len(operands) > ordered_position else chosen
+    if Trait.FRACTIONS in row.traits and len(operands) > 1:
+        fraction = operands[1]
+        is_number = not isinstance(fraction, Column) and fraction["class"] == "CONSTANT"
+        return chosen if is_number else _UNKNOWN
+    return chosen
+
+
+def _unify(choices: Sequence[SqlType]) -> SqlType:
+    """Return the type of an expression that returns one of several values."""
+    choices = [choice for choice in choices if choice.kind is not Kind.NULL]
+    kinds = {choice.kind for choice in choices}
+    if kinds == {Kind.LIST}:
+        return SqlType(Kind.LIST, _unify([choice.element or _UNKNOWN for choice in choices]))
+    if kinds == {Kind.OTHER}:
+        return choices[0] if len(choices) == 1 else _OTHER
+    if not kinds or not kinds <= {Kind.BLOB, Kind.TEXT, Kind.LITERAL}:
+        return _UNKNOWN
+    if Kind.BLOB in kinds and Kind.TEXT not in kinds:
+        return _BLOB
+    if any(choice.is_json for choice in choices):
+        return SqlType(Kind.TEXT, is_json=True)
+    return SqlType(Kind.TEXT, json_columns=_list_json_columns(choices))
+
+
+def _unite(origins: Sequence[SqlType]) -> SqlType:
+    """Return the type of a column that has the values of others, as after a set operation or a full join."""
+    kinds = {origin.kind for origin in origins} - {Kind.NULL}
+    if len(kinds) == 1:
+        return _unify(origins)
+    return SqlType(Kind.UNKNOWN, json_columns=_list_json_columns(origins))
+
+
+def _list_json_columns(types: Iterable[SqlType]) -> tuple[Column, ...]:
+    return tuple(dict.fromkeys(column for found in types for column in found.json_columns))
