@@ -20,6 +20,8 @@ Ranges = tuple[tuple[int, int], ...]
 """Sorted and disjoint half-open time ranges."""
 RANGES_MAX: Final = 64
 PAST_POSITIONS_MAX: Final = 256
+CHANGING: Final = "A statement is changing its columns. If that has failed, run CREATE OR REPLACE MATERIALIZED VIEW."
+"""The suspension between the two commits of a replacement. It blocks a view only if it lasts."""
 
 
 class QueryKind(StrEnum):

@@ -1,6 +1,6 @@
 """Records what the names of a query mean in its source, and detects a change of that meaning."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
@@ -37,6 +37,25 @@ def is_only_widened(node: NodeApi, definition: ViewDefinition) -> bool:
             return False
         is_widened |= current != pins
     return is_widened
+
+
+def list_widened(topic: Topic, pins: Mapping[str, str]) -> list[str]:
+    """Return the names that were pinned as a `long`, and are now a `double`."""
+    schema = topic.schema
+    if schema is None:
+        return []
+    doubles = [column for column in list_columns(schema) if column.kind is AttributeType.DOUBLE]
+    keys = {fold_name(column.name): schema.key_of(column.stored) for column in doubles}
+    return [name for name, key in keys.items() if pins.get(name, "").startswith(f"{key}=long")]
+
+
+def has_widened_view(node: NodeApi, definition: ViewDefinition) -> bool:
+    """Return whether a column has gone from `long` to `double` in a materialized view that a definition reads."""
+    for name, pins in list_pins(definition).items():
+        topic = node.topics.find(name)
+        if topic is not None and topic.is_materialized and list_widened(topic, pins):
+            return True
+    return False
 
 
 def _widen_pin(topic: Topic, pin: str) -> str:

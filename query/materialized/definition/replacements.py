@@ -10,7 +10,7 @@ import anyio
 from msgspec.structs import replace
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
-from sharding.api.materialized import ZONE_MIN_FORMAT, QueryKind, Ranges, StepQuery, ViewDefinition
+from sharding.api.materialized import CHANGING, ZONE_MIN_FORMAT, QueryKind, Ranges, StepQuery, ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
@@ -36,7 +36,6 @@ from ...sql.syntax.quoting import quote_name
 from ...sql.syntax.syntax_tree import fold_name
 from ..range_sets import intersect_ranges, merge_ranges, subtract_ranges
 from ..steps.lookups import carry_floors
-from ..steps.step import CHANGING
 from ..time_grids import compute_longest_ms, consists_of, is_same_grid
 from .definitions import BuiltView, build_definition, restore_dialect
 from .dependents import describe_blocked

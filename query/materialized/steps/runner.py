@@ -9,6 +9,7 @@ from uuid import UUID
 from oscompat.pinned_paths import format_cause, get_logger
 from raft.errors import RaftError
 from raft.tasks import start_task
+from sharding.api.materialized import CHANGING
 from sharding.api.streams import StreamApi, WatermarkDescription
 from sharding.errors import IndexingError, ShardingError
 from sharding.services.stream_access import open_stream
@@ -17,12 +18,12 @@ from sharding.topics.configs import is_restoring
 from store.errors import InvalidQueryError, QueryTooLargeError, StoreError
 
 from ...sql.syntax.errors import DuckDbError, SqlEndedError, SqlMissingError
-from ..definition.pins import describe_failure
+from ..definition.pins import describe_failure, has_widened_view
 from ..definition.replacements import follow_widening
 from ..errors import BlockedError, StaleSnapshotError, WidenedError
 from ..time_grids import find_window_end
 from .positions import block
-from .step import CHANGING, Step
+from .step import Step
 from .step_context import REPAIR, StepContext
 
 STEP_INTERVAL_S: Final = 0.8
@@ -62,7 +63,7 @@ class ViewRunner:
                 self._report("")
                 retry_s, healthy_s = STEP_INTERVAL_S, loop.time()
             except (BlockedError, SqlMissingError) as error:
-                if str(error) != CHANGING or loop.time() - healthy_s >= PATIENCE_S:
+                if not self._is_changing(error) or loop.time() - healthy_s >= PATIENCE_S:
                     self._report(str(error))
             except (InvalidQueryError, QueryTooLargeError) as error:
                 self._report(f"The query fails: {describe_failure(self._context.definition, error)} {REPAIR}")
@@ -80,6 +81,12 @@ class ViewRunner:
                     await self._mark_blocked()
             await asyncio.sleep(max(retry_s, REST_FACTOR * self._context.busy_s))
             retry_s = min(2 * retry_s, POLL_S)
+
+    def _is_changing(self, error: Exception) -> bool:
+        """Return whether a replacement that is under way, of this view or of its cascade, will end the error."""
+        if isinstance(error, WidenedError) or str(error) == CHANGING:
+            return True
+        return has_widened_view(self._context.node, self._context.definition)
 
     async def _step_and_wait(self) -> None:
         loop, node = asyncio.get_running_loop(), self._context.node

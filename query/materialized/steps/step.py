@@ -9,7 +9,7 @@ schema could change between the reads, so they are checked again before the comm
 """
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from sharding.access.interfaces import Operation, ResourceType
 from sharding.api.materialized import ViewPosition
@@ -33,8 +33,6 @@ from .source_sightings import SourceSighting
 from .step_context import REPAIR, StepContext
 from .step_planner import Stragglers, compute_lag_ms, is_aggregated
 from .step_queries import StepQueries
-
-CHANGING: Final = "A statement is changing its columns. If that has failed, run CREATE OR REPLACE MATERIALIZED VIEW."
 
 
 class _Progress(NamedTuple):

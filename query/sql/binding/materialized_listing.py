@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
-from sharding.api.materialized import ViewDefinition, ViewStatus
+from sharding.api.materialized import CHANGING, ViewDefinition, ViewStatus
 from sharding.api.mirrors import MIRROR_BEHIND_MS
 from sharding.api.node import NodeApi
 from sharding.errors import ShardingError
@@ -65,7 +65,10 @@ async def fetch_view_rows(
             row |= {column: ms for column, ms in times.items() if ms > TIMESTAMP_MS_MIN}
             row |= {"lag_ms": status.lag_ms, "missed_count": position.missed.count}
             row["unmatched_count"] = position.unmatched_count
-            if not cause and row["source"]:
+            if cause == CHANGING and not position.is_blocked:
+                cause = ""
+                row["waiting_for"] = "The columns of the materialized view are being changed."
+            elif not cause and row["source"]:
                 may_describe = partial(is_allowed, Operation.DESCRIBE)
                 row["waiting_for"] = await _explain_wait(node, name, definition, status, may_describe)
         row["state"] = "blocked" if cause else "running"

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from query.materialized.steps.runner import PATIENCE_S, ViewRunner
-from query.materialized.steps.step import CHANGING
+from sharding.api.materialized import CHANGING
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError
 from store.model.timestamps import format_timestamp_ms
@@ -219,4 +219,6 @@ async def test_a_change_of_columns_counts_as_blocked_only_if_it_does_not_finish(
         for is_blocked in (False, True):
             await asyncio.sleep(0.9 * PATIENCE_S)
             assert ("is blocked" in caplog.text) == (await one.position()).is_blocked == is_blocked
+            listed = await one.query("SELECT state, error FROM information_schema.materialized_views")
+            assert listed == [("blocked", CHANGING) if is_blocked else ("running", None)]
         task.cancel()
