@@ -16,9 +16,8 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import Response
 
-from query.checks.column_gaps import add_gap_warnings
+from query.events import CheckedStream
 from sharding.api.consistency import Consistency
-from sharding.api.node import NodeApi
 from sharding.errors import NotLeaderError, SchemaUnavailableError, TimedOutError
 from store.model.queries import AggregateQuery, EventsQuery
 
@@ -34,7 +33,6 @@ from .request_access import get_request_access
 from .result_formats import Encoder, encode_text, result_headers, wants_strict
 from .settings import HttpSettings
 from .streaming_response import ResponseResources, StreamedResponse, head_response
-from .widening_stream import QueriedStream
 
 HEARTBEAT_S: Final = 15.0
 POLL_S: Final = 1.0
@@ -68,15 +66,16 @@ def is_following(parameters: QueryParams) -> bool:
 
 
 def make_event_feed(
-    request: Request, stream: QueriedStream, query: EventsQuery, consistency: Consistency
+    request: Request, stream: CheckedStream, query: EventsQuery, consistency: Consistency
 ) -> FollowFeed:
     """Create the feed for a followed events query. Raises HttpError 400 if the resume position is invalid."""
     position = _get_resume_position(request)
-    return EventFeed(stream, query, consistency, None if position is None else FollowCursor.parse(position))
+    followed = replace(stream, followed_span=query.span)
+    return EventFeed(followed, query, consistency, None if position is None else FollowCursor.parse(position))
 
 
 def make_window_feed(
-    request: Request, stream: QueriedStream, query: AggregateQuery, consistency: Consistency
+    request: Request, stream: CheckedStream, query: AggregateQuery, consistency: Consistency
 ) -> FollowFeed:
     """Create the feed for a followed aggregate query, according to `emit=`. Raises: HttpError 400."""
     emit = request.query_params.get("emit", "final")
@@ -95,14 +94,12 @@ class FollowResponder:
 
     def __init__(
         self,
-        node: NodeApi,
         admission: Admission,
         settings: HttpSettings,
         metrics: HttpMetrics,
         is_stopping: Callable[[], bool],
         encoder: Encoder,
     ) -> None:
-        self._node = node
         self._admission = admission
         self._settings = settings
         self._metrics = metrics
@@ -171,7 +168,6 @@ class FollowResponder:
             page = await feed.next()
         finally:
             ticket.close()
-        page = replace(page, meta=add_gap_warnings(self._node, request.path_params["topic"], page.query, page.meta))
         if wants_strict(request, self._settings):
             check_metadata(page.meta)
             for batch in page.batches:

@@ -12,13 +12,12 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from sharding.api.consistency import Consistency, ConsistencyLevel
-from sharding.api.streams import ResultMetadata
+from sharding.api.streams import AggregateResult, EventsResult, ResultMetadata, WatermarkDescription
 from store.model.events import ALL_TIME, TIMESTAMP_MS_MAX, TimeRange
 from store.model.queries import AggregateQuery, Complete, EventsQuery, Fill, Measure
 from store.model.queries import Function as Aggregate
 
 from .problems import HttpError
-from .widening_stream import QueriedStream
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -33,18 +32,31 @@ Key = tuple[Any, ...]  # as Arrow gives values to Python
 _TIME: Final = re.compile(r"-?\d{1,19}", re.ASCII)
 
 
+class QueriedStream(Protocol):
+    """The part of `StreamApi` that followers use."""
+
+    async def events(
+        self, query: EventsQuery, *, after: str | None = None, consistency: Consistency
+    ) -> EventsResult: ...
+
+    async def aggregate(
+        self, query: AggregateQuery, *, after: str | None = None, consistency: Consistency
+    ) -> AggregateResult: ...
+
+    async def wait_for_records(self, as_of: str, wait_s: float) -> bool: ...
+
+    async def wait_for_tick(self, number: int, wait_s: float) -> bool: ...
+
+    async def describe_watermark(self) -> WatermarkDescription: ...
+
+
 @dataclass(frozen=True, slots=True)
 class FeedPage:
-    """One page of a followed stream.
-
-    `position` is where a client resumes after the page's last row. `query` has the columns and the time range on which
-    the page depends.
-    """
+    """One page of a followed stream. `position` is where a client resumes after the page's last row."""
 
     batches: "Sequence[pa.RecordBatch]"
     meta: ResultMetadata
     position: str
-    query: AggregateQuery | EventsQuery
 
 
 class FollowFeed(Protocol):
@@ -127,7 +139,7 @@ class EventFeed:
         self._position = FollowCursor(as_of) if cursor is None else FollowCursor(position.after, as_of, cursor)
         self._has_started = True
         self._adapt_page_size(batches)
-        return FeedPage(batches, result.meta, str(self._position), self._query)
+        return FeedPage(batches, result.meta, str(self._position))
 
     def _adapt_page_size(self, batches: "Sequence[pa.RecordBatch]") -> None:
         """Adjust the row limit so that the next page has about `PAGE_BYTES`."""
@@ -190,7 +202,7 @@ class FinalWindowFeed:
         if count:
             self._emitted_until_ms = ends[count - 1]
         batches = result.table.slice(0, count).to_batches(ROWS_MAX)
-        return FeedPage(batches, result.meta, str(self._emitted_until_ms), query)
+        return FeedPage(batches, result.meta, str(self._emitted_until_ms))
 
 
 class ChangedWindowFeed:
@@ -213,7 +225,7 @@ class ChangedWindowFeed:
         if self._after is None:
             result = await self._stream.aggregate(self._query, consistency=self._consistency)
             self._after = result.meta.as_of
-            return FeedPage(result.table.to_batches(ROWS_MAX), result.meta, self._after, self._query)
+            return FeedPage(result.table.to_batches(ROWS_MAX), result.meta, self._after)
         count_query = replace(self._query, measures=[Measure(Aggregate.COUNT)], fill=Fill.NONE)
         level = Consistency(level=ConsistencyLevel.SESSION, tokens=(self._after,))
         touched = await self._stream.aggregate(count_query, after=self._after, consistency=level)
@@ -222,10 +234,14 @@ class ChangedWindowFeed:
         rows = {key for key, count in zip(_row_keys(touched.table, self._query), counts, strict=True) if count}
         level = Consistency(level=ConsistencyLevel.SESSION, tokens=(self._after,))
         batches: list[pa.RecordBatch] = []
+        warnings = [*touched.meta.warnings]
         for span in _covering_ranges(rows, self._query):
             found = await self._stream.aggregate(replace(self._query, span=span, fill=Fill.NONE), consistency=level)
             batches += _filter_rows(found.table, [key in rows for key in _row_keys(found.table, self._query)])
-        return FeedPage(batches, touched.meta, self._after, self._query)
+            # The count has not read the measured columns. One warning about each is enough for all ranges.
+            known = [(warning.code, warning.columns) for warning in warnings]
+            warnings += [warning for warning in found.meta.warnings if (warning.code, warning.columns) not in known]
+        return FeedPage(batches, replace(touched.meta, warnings=warnings), self._after)
 
 
 def _row_keys(table: "pa.Table", query: AggregateQuery) -> list[Key]:

@@ -5,19 +5,21 @@ filters, joins, groups or aggregates by the column silently omits those rows.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 
 from sharding.api.materialized import StepQuery
 from sharding.api.node import NodeApi
-from sharding.api.streams import ResultMetadata
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 from store.model.events import TimeRange
-from store.model.queries import AggregateQuery, EventsQuery, Filter, iter_conditions
+from store.model.queries import Filter
 from store.model.schema import Schema
 from store.model.timestamps import format_timestamp_ms
 from store.query.planner import intersect
 from store.query.time_attributes import iter_bounds
+
+from .reads import ReadDescription
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,22 +80,7 @@ def find_gaps(node: NodeApi, name: str) -> ViewGaps | None:
     return ViewGaps(name, topic.schema, definition.query, node.materialized.get_expired_ms(topic.topic_id.bytes))
 
 
-def list_gap_warnings(node: NodeApi, topic: str, query: AggregateQuery | EventsQuery) -> list[TopicWarning]:
-    """Return the warnings for a query that the store computes."""
-    gaps = find_gaps(node, topic)
-    if gaps is None:
+async def check_column_gaps(node: NodeApi, read: ReadDescription) -> list[TopicWarning]:
+    if read.is_step:  # A view has inherited the gaps of its source in its definition.
         return []
-    columns = [condition.attribute for condition in iter_conditions(query.conditions)]
-    if isinstance(query, AggregateQuery):
-        columns += query.by
-        columns += [measure.attribute for measure in query.measures if measure.attribute is not None]
-    else:
-        columns += query.newest_by
-    return gaps.list_warnings(columns, query.span, query.conditions)
-
-
-def add_gap_warnings(
-    node: NodeApi, topic: str, query: AggregateQuery | EventsQuery, meta: ResultMetadata
-) -> ResultMetadata:
-    warnings = list_gap_warnings(node, topic, query)
-    return replace(meta, warnings=[*meta.warnings, *warnings]) if warnings else meta
+    return await read.inspect_deciding_columns(partial(find_gaps, node))

@@ -4,13 +4,14 @@ Release 0.3 stored such templates, and they keep their meaning until they are re
 """
 
 import re
-from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final
 
 from sharding.api.node import NodeApi
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
+
+from .reads import ReadDescription
 
 CACHED_TEMPLATES: Final = 1_024
 _STRING: Final = re.compile(r"'(?>[^']|'')*+'")
@@ -26,16 +27,14 @@ _CAST: Final = re.compile(
 """Matches the explicit and implicit casts in DuckDB's formatting of a statement whose literals are emptied."""
 
 
-def list_escape_advice(node: NodeApi, topics: Iterable[str]) -> list[TopicWarning]:
-    advice: list[TopicWarning] = []
-    for name in topics:
-        topic = node.topics.find(name)
-        if topic is None or not topic.is_materialized:
-            continue
-        definition = node.materialized.list_definitions().get(name)
-        if definition is not None and _has_escaping_cast(definition.query.template):
-            advice.append(_make_advice(name))
-    return advice
+async def check_escaping_view(node: NodeApi, read: ReadDescription) -> list[TopicWarning]:
+    topic = node.topics.find(read.topic)
+    if read.is_step or topic is None or not topic.is_materialized:
+        return []
+    definition = node.materialized.list_definitions().get(read.topic)
+    if definition is None or not _has_escaping_cast(definition.query.template):
+        return []
+    return [_make_advice(read.topic)]
 
 
 def has_conversion(template: str) -> bool:

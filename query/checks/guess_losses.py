@@ -1,12 +1,12 @@
 """Warns about values of which a guessed attribute has lost digits (docs/decisions/0136).
 
 The decoder rounds an integer to a `double` and cuts a time to its unit without counting a fault, which is right only
-for a type that the user has chosen. A statement therefore checks the guessed attributes that it uses.
+for a type that the user has chosen. A query therefore checks the guessed attributes that it uses.
 """
 
 import re
 import weakref
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
@@ -22,6 +22,7 @@ from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.fields import AttributeType, Field, TimeUnit
+from store.model.schema import Schema
 from store.query.latest_records import select_latest
 from store.query.planner import PlanCounts, ScanPlan, intersect
 from store.runs.schema_evolution import StoredRun
@@ -30,6 +31,7 @@ from ..decoding.decoder import Misfit, RecordDecoder
 from ..decoding.edge_scan import EXCESS_MAX, SEARCHED, UNLIMITED, EdgeScan, Limit
 from ..decoding.fidelity import CUT, to_text
 from ..number_texts import NUMBER
+from .reads import ReadDescription
 from .widening import find_rounded_value, list_guessed_columns
 
 LOST_DIGITS: Final = "a guessed attribute loses digits"
@@ -46,34 +48,31 @@ class _TimeCheck(NamedTuple):
     size_bytes: int
 
 
-async def warn_of_lost_digits(  # noqa: PLR0913 - the parts of a topic that a statement reads
-    node: NodeApi,
-    name: str,
-    snapshot: StreamSnapshot,
-    span: TimeRange,
-    used: Collection[str] | None,
-    *,
-    is_latest: bool,
-    is_step: bool,
-) -> list[TopicWarning]:
-    """Check the `used` attributes, or all for None. With `is_latest`, only the last record of each key counts."""
-    topic = node.topics.find(name)
-    schema = snapshot.scan_plan.schema
-    if topic is None or schema is None:
+async def check_lost_digits(node: NodeApi, read: ReadDescription) -> list[TopicWarning]:
+    topic = node.topics.find(read.topic)
+    if topic is None:
         return []
     # The check of a time decodes every record, which a client's query on an index should not wait for.
-    limit = UNLIMITED if is_step else SEARCHED
+    limit = UNLIMITED if read.is_step else SEARCHED
     warnings: list[TopicWarning] = []
     for column in list_guessed_columns(topic):
-        is_used = used is None or column in used
-        if not is_used or schema.attributes.get(column) not in _LOSSY_TYPES:
+        is_used = read.columns is None or column in read.columns
+        if not is_used or not _is_lossy(topic.schema, column):
+            continue
+        snapshot = await read.open_snapshot()
+        schema = snapshot.scan_plan.schema  # It may be older than the topic's.
+        if schema is None or not _is_lossy(schema, column):
             continue
         decoder = RecordDecoder(topic, node.streams.writer_schemas)
-        find = partial(_find_in_snapshot, decoder, snapshot, span, column, limit, is_latest=is_latest)
-        misfit = await run_slow_work(find)
+        find = partial(_find_in_snapshot, decoder, snapshot, read.snapshot_span, column, limit)
+        misfit = await run_slow_work(partial(find, is_latest=not read.reads_history))
         if misfit is not None:
             warnings.append(_make_warning(topic, schema.key_of(column), schema.field(column), misfit))
     return warnings
+
+
+def _is_lossy(schema: Schema | None, column: str) -> bool:
+    return schema is not None and schema.attributes.get(column) in _LOSSY_TYPES
 
 
 def _find_in_snapshot(

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import AsyncExitStack, nullcontext
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import anyio
@@ -22,14 +23,15 @@ from sharding.errors import TimedOutError
 from sharding.topics.text_numbers import list_text_numbers
 from store.decoding.schema_cache import sort_schema_ids
 from store.errors import DamagedPackError, DamagedRunError
-from store.inspection.topic_warnings import TopicWarning
 from store.limits.nonblocking import cancellable
 from store.model.fields import SUB_MILLISECOND_TIMESTAMPS
 from store.model.queries import Complete, iter_conditions
 from store.model.schema import AttributeType, Schema
 
 from ..batched_result import BatchedResult
-from ..checks.column_gaps import find_gaps
+from ..checks.checklist import run_checks
+from ..checks.reads import ReadDescription
+from ..checks.widening import AttributeWidener
 from ..snapshots import release_snapshots, take_snapshots
 from .execution import EventSelection, HistoryExecutor
 from .plan import QueryPlan
@@ -52,6 +54,7 @@ class CepQueryService:
         self._pool = pool
         self._turns = Turns(pool.settings.queries_max)
         self._planning = anyio.CapacityLimiter(1)
+        self._widener = AttributeWidener(node)
 
     async def query(
         self,
@@ -67,6 +70,19 @@ class CepQueryService:
 
         `name` is used in row ids, as in a `cep` app. Raises: InvalidQueryError, and any error of an event query.
         """
+        begin = partial(self._begin, topics, spec, selection, by=by, name=name, consistency=consistency)
+        return await self._widener.run(begin, lambda narrow: narrow.batches.aclose())
+
+    async def _begin(
+        self,
+        topics: Sequence[str],
+        spec: PatternSpec | WindowAggregateSpec,
+        selection: EventSelection,
+        *,
+        by: Sequence[str],
+        name: str,
+        consistency: Consistency,
+    ) -> BatchedResult:
         finality = Finality.ALWAYS if selection.complete is Complete.WATERMARK else Finality.NEVER
         (ticket := get_ticket()).watch_erasures(topics)
         by_topic = await take_snapshots(self._node, dict.fromkeys(topics, selection.span), finality, consistency)
@@ -83,9 +99,8 @@ class CepQueryService:
             for topic in filter(None, map(self._node.topics.find, query.topics)):
                 plan.reject_text_order(list_text_numbers(topic.configs, topic.schema))
             executor = HistoryExecutor(query, plan, selection, [one.scan_plan for one in snapshots], self._pool)
-            used = list_used_columns(plan, selection)
-            warnings = [one for snapshot in by_topic.values() for one in await snapshot.find_warnings(used)]
-            warnings += self._list_gap_warnings(query, plan, selection)
+            reads = [_describe_read(topic, snapshot, plan, selection) for topic, snapshot in by_topic.items()]
+            warnings = await run_checks(self._node, *reads)
         except BaseException:
             release_snapshots(snapshots)
             raise
@@ -95,16 +110,6 @@ class CepQueryService:
             batches=GuardedBatches(rows, ticket),
             meta=replace(merge_metadata([one.meta() for one in snapshots]), warnings=[*plan.warnings, *warnings]),
         )
-
-    def _list_gap_warnings(self, query: CepQuery, plan: QueryPlan, selection: EventSelection) -> list[TopicWarning]:
-        columns = [name for name in plan.reads if name not in plan.shown_only]
-        columns += [condition.attribute for condition in iter_conditions(selection.conditions)]
-        warnings: list[TopicWarning] = []
-        for topic in dict.fromkeys(query.topics):
-            gaps = find_gaps(self._node, topic)
-            if gaps is not None:
-                warnings += gaps.list_warnings(columns, selection.span, selection.conditions)
-        return warnings
 
     def close(self) -> None:
         self._pool.close()
@@ -191,6 +196,20 @@ class _ResultStream(AsyncGenerator["pa.RecordBatch", None]):
                 await asyncio.wait([task])
             task.exception()  # Mark the exception as retrieved.
             raise
+
+
+def _describe_read(topic: str, snapshot: StreamSnapshot, plan: QueryPlan, selection: EventSelection) -> ReadDescription:
+    deciding = [name for name in plan.reads if name not in plan.shown_only]
+    deciding += [condition.attribute for condition in iter_conditions(selection.conditions)]
+    return ReadDescription(
+        topic=topic,
+        snapshot=snapshot,
+        snapshot_span=selection.span,
+        span=selection.span,
+        conditions=selection.conditions,
+        columns=list_used_columns(plan, selection),
+        list_deciding_columns=lambda: deciding,
+    )
 
 
 def list_used_columns(plan: QueryPlan, selection: EventSelection) -> set[str]:

@@ -11,7 +11,6 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import Response
 
-from query.checks.widening import AttributeWidener
 from query.patterns.execution import EventSelection
 from query.patterns.query_specs import PatternSpec, StepWanted, WindowAggregateSpec, WindowsWanted
 from query.patterns.service import TOPICS_MAX, CepQueryService
@@ -86,7 +85,6 @@ class CepQueryEndpoint:
         now_ms: Callable[[], int],
     ) -> None:
         self._history = history
-        self._widener = AttributeWidener(node)
         self._node = node
         self._access = node.access
         self._admission = admission
@@ -140,8 +138,7 @@ class CepQueryEndpoint:
         resources = ResponseResources(self._admission.admit_query(), self._metrics, self._settings.stall_deadline_s)
 
         async def respond() -> Response:
-            begin = partial(history.query, topics, query, selection, by=by, name=body.name, consistency=consistency)
-            result = await self._widener.run(begin, lambda narrow: narrow.batches.aclose())
+            result = await history.query(topics, query, selection, by=by, name=body.name, consistency=consistency)
             rows = Rows(schema=result.schema, batches=result.batches, meta=result.meta, is_strict=is_strict)
             return await start_response(request, form, rows, self._in_thread, resources)
 

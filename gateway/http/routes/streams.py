@@ -11,8 +11,7 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from query.checks.column_gaps import add_gap_warnings
-from query.checks.widening import AttributeWidener
+from query.events import CheckedStream, EventQueryService
 from sharding.access.interfaces import QuotaKey
 from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.node import NodeApi
@@ -55,7 +54,6 @@ from ..response_models import OffsetsAnswer, RowsAnswer, SplitAnswer, SplitsAnsw
 from ..result_formats import ResultFormat, Rows, meta_json, negotiate_format, result_headers, wants_strict
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, start_response
-from ..widening_stream import QueriedStream, WideningStream
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -84,8 +82,8 @@ class StreamEndpoints:
         self._now_ms = now_ms
         self._is_stopping = is_stopping
         self._limiter = anyio.CapacityLimiter(settings.query_threads)
-        self._widener = AttributeWidener(node)
-        self._follow_responder = FollowResponder(node, admission, settings, metrics, is_stopping, self._in_thread)
+        self._queries = EventQueryService(node)
+        self._follow_responder = FollowResponder(admission, settings, metrics, is_stopping, self._in_thread)
 
     @ApiRoute(
         "GET /topics/{topic}/events",
@@ -99,7 +97,7 @@ class StreamEndpoints:
     )
     async def events(self, request: Request) -> Response:
         """Read the events in a time range."""
-        stream = WideningStream(await self._stream(request), self._widener)
+        stream = await self._queries.open(request.path_params["topic"])
         query = self._parse_query(request, parse_events_query)
         consistency = parse_consistency(request.query_params)
         if is_following(request.query_params):
@@ -113,14 +111,14 @@ class StreamEndpoints:
             return Rows(
                 schema=result.schema,
                 batches=result.batches,
-                meta=add_gap_warnings(self._node, request.path_params["topic"], query, result.meta),
+                meta=result.meta,
                 cursor=result.cursor,
                 limit_count=query.limit_count,
             )
 
         return await self._respond(request, ResultFormat.JSONL, run_query)
 
-    async def _wait_beyond(self, request: Request, stream: QueriedStream, after: str, wait_s: float) -> None:
+    async def _wait_beyond(self, request: Request, stream: CheckedStream, after: str, wait_s: float) -> None:
         """Long-poll until there are events after the token, the time is up, the client leaves or the node stops.
 
         Waiting does not count against the query limit, so many clients can wait at once.
@@ -142,7 +140,7 @@ class StreamEndpoints:
     )
     async def aggregate(self, request: Request) -> Response:
         """Aggregate events by time window and group."""
-        stream = WideningStream(await self._stream(request), self._widener)
+        stream = await self._queries.open(request.path_params["topic"])
         query = self._parse_query(request, parse_aggregate_query)
         consistency = parse_consistency(request.query_params)
         if is_following(request.query_params):
@@ -156,7 +154,7 @@ class StreamEndpoints:
             return Rows(
                 schema=table.schema,
                 batches=_batches(table),
-                meta=add_gap_warnings(self._node, request.path_params["topic"], query, result.meta),
+                meta=result.meta,
                 limit_count=len(table),
             )
 
@@ -175,7 +173,7 @@ class StreamEndpoints:
     )
     async def latest(self, request: Request) -> Response:
         """Get the newest event for each key or attribute value."""
-        stream = WideningStream(await self._stream(request), self._widener)
+        stream = await self._queries.open(request.path_params["topic"])
         query = self._parse_query(request, parse_latest_query)
         consistency = parse_consistency(request.query_params)
 
@@ -184,7 +182,7 @@ class StreamEndpoints:
             return Rows(
                 schema=result.schema,
                 batches=result.batches,
-                meta=add_gap_warnings(self._node, request.path_params["topic"], query, result.meta),
+                meta=result.meta,
                 is_usually_small=True,
             )
 

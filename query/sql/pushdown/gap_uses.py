@@ -5,7 +5,7 @@ from typing import Final
 
 from store.inspection.topic_warnings import TopicWarning
 
-from ...checks.column_gaps import ViewGaps
+from ...checks.reads import ColumnInspector
 from ..binding.bindings import Binding, Column, Relation
 from ..syntax.expressions import is_aggregate, is_constant, list_sort_keys
 from ..syntax.syntax_tree import Json, get_node, get_nodes, get_text
@@ -15,7 +15,7 @@ from .table_filters import TableFilters
 _CLAUSES: Final = ("where_clause", "group_expressions", "having", "qualify")
 
 
-def check_gap_uses(binding: Binding, filters: TableFilters, gaps: Mapping[str, ViewGaps]) -> list[TopicWarning]:
+def check_gap_uses(binding: Binding, filters: TableFilters, gaps: Mapping[str, ColumnInspector]) -> list[TopicWarning]:
     """Return the warnings for a statement that no pass has changed yet. `gaps` is keyed by table name."""
     tracer = _GapTracer(binding, filters, gaps)
     warnings: list[TopicWarning] = []
@@ -41,7 +41,7 @@ def _iter_deciding_expressions(query: Relation) -> Iterator[object]:
 class _GapTracer(ColumnTracer[TopicWarning]):
     """Returns a warning for each column of a view that is read within its gaps."""
 
-    def __init__(self, binding: Binding, filters: TableFilters, gaps: Mapping[str, ViewGaps]) -> None:
+    def __init__(self, binding: Binding, filters: TableFilters, gaps: Mapping[str, ColumnInspector]) -> None:
         super().__init__(binding)
         self._filters = filters
         self._gaps = gaps

@@ -19,6 +19,8 @@ from store.query.column_arrays import to_arrow_array
 from store.records.batches import decode_records, read_header, split_batches
 from store.runs.timestamp_units import with_time_unit
 
+from ...checks.checklist import run_checks
+from ...checks.reads import ReadDescription
 from ...decoding.decoder import RecordDecoder
 from ...snapshots import take_snapshots
 from ..binding.result_schema import table_schema
@@ -63,7 +65,14 @@ class ViewTable:
         spans = {self._decoder.topic.name: ALL_TIME}
         [snapshot] = (await take_snapshots(self._node, spans, Finality.NO_ATTRIBUTES)).values()
         try:
-            return await snapshot.find_warnings([*self._attributes.attributes])
+            read = ReadDescription(
+                topic=self._decoder.topic.name,
+                snapshot=snapshot,
+                snapshot_span=ALL_TIME,
+                span=ALL_TIME,
+                columns=[*self._attributes.attributes],
+            )
+            return await run_checks(self._node, read)
         finally:
             snapshot.release()
 

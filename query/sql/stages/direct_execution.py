@@ -19,7 +19,6 @@ from sharding.api.admission import FinishedBatches
 from sharding.api.consistency import Finality
 from sharding.api.streams import StreamSnapshot
 from sharding.topics.text_numbers import list_text_numbers
-from store.inspection.evolution_warnings import omit_source_changes
 from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
@@ -27,9 +26,9 @@ from store.query.latest_records import LatestRecords, select_latest
 from store.query.planner import ScanPlan, data_span, intersect
 
 from ...batched_result import BatchedResult
-from ...checks.column_gaps import find_gaps, list_gap_warnings
-from ...checks.escaping_views import list_escape_advice
-from ...checks.guess_losses import warn_of_lost_digits
+from ...checks.checklist import run_checks
+from ...checks.column_gaps import find_gaps
+from ...checks.reads import ReadDescription, list_deciding_columns
 from ...checks.widening import list_guessed_columns
 from ...snapshots import take_snapshots
 from ..binding.current_tables import authorize_current
@@ -214,7 +213,7 @@ def _reads_text_numbers(request: StatementRequest, plan: DirectPlan) -> bool:
 
 
 def _ranks_rows_with_gaps(request: StatementRequest, plan: DirectPlan) -> bool:
-    """Return whether the node would choose a view's rows by sort keys that `list_gap_warnings` does not see."""
+    """Return whether the node would choose a view's rows by sort keys that `list_deciding_columns` does not see."""
     select = plan.select
     is_sorted = select.output is not None and bool(select.output.order)
     is_limited = select.limit is not None or select.offset is not None
@@ -227,7 +226,14 @@ def _bind(request: StatementRequest, plan: DirectPlan, literals: Mapping[int, st
     if plan.parameters != inputs.parameters.keys():
         return Declined("a parameter is missing or unused")  # DuckDB reports that.
     constants = Constants(
-        StatementInputs(inputs.now_us, inputs.parameters, literals, inputs.zone, disputed_years=inputs.disputed_years)
+        StatementInputs(
+            inputs.now_us,
+            inputs.parameters,
+            literals,
+            inputs.zone,
+            disputed_years=inputs.disputed_years,
+            is_postgresql=inputs.is_postgresql,
+        )
     )
     try:
         bound = bind_plan(plan.select, constants)
@@ -274,20 +280,21 @@ async def _run_bound(
     if bound.has_local_days and not _has_agreed_days(request, query.span, scan):
         return Declined("DuckDB's time zone database may have other days in these years")
 
-    losses = await warn_of_lost_digits(
-        node,
-        plan.topic,
-        snapshot,
-        spans[plan.topic],
-        plan.attributes,
-        is_latest=plan.is_latest,
+    read = ReadDescription(
+        topic=plan.topic,
+        snapshot=snapshot,
+        snapshot_span=spans[plan.topic],
+        span=query.span,
+        conditions=query.conditions,
+        columns=plan.attributes,
+        list_deciding_columns=partial(list_deciding_columns, query),
+        reads_latest=plan.is_latest,
+        reads_history=not plan.is_latest,
         is_step=not checks_hidden,
     )
-    warnings = [*await snapshot.find_warnings(plan.attributes), *losses]
+    warnings = await run_checks(node, read)
     if not plan.reads_time:
         warnings = omit_mistimed(warnings)
-    if checks_hidden:  # A step has inherited the gaps of its source in its definition.
-        warnings = [*warnings, *list_gap_warnings(node, plan.topic, query), *list_escape_advice(node, [plan.topic])]
     if checks_hidden and plan.hidden:
         hidden = await report_hidden_fields(request, plan.hidden, {plan.topic: snapshot}, spans, plan.is_postgresql)
         warnings = [*warnings, *hidden]
@@ -296,7 +303,7 @@ async def _run_bound(
         if latest is None:
             return Declined("some rows may differ from their source table")
         scan, latest_warnings = latest
-        warnings = [*latest_warnings, *omit_source_changes(warnings)]
+        warnings = [*latest_warnings, *warnings]
 
     rows = try_collect_rows(plan, bound, scan)
     if rows is None:

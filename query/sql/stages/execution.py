@@ -9,12 +9,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from store.inspection.topic_warnings import TopicWarning
 from store.model.fields import AttributeType
 from store.model.timestamps import format_nanoseconds
 
-from ...checks.column_gaps import ViewGaps, find_gaps
-from ...patterns.service import list_used_columns
 from ..binding.result_schema import Parameters, drop_replaced_parameters, label_schema, list_parameters
 from ..binding.tables import TopicTable, deduplicate_names
 from ..engine.executor import read_chunk
@@ -22,7 +19,6 @@ from ..engine.process import SqlConnection
 from ..passes.draft import Draft, Purpose
 from ..passes.pipeline import run_passes
 from ..passes.text_order import OrderCheck
-from ..pushdown.gap_uses import check_gap_uses
 from ..pushdown.plans import EVENT_ORDER
 from ..pushdown.table_filters import TableFilters
 from ..sources.fields.source import get_filtered_plan
@@ -56,13 +52,8 @@ async def start_in_duckdb(
         warnings=[*tables.warnings],
     )
 
-    # A step has inherited the gaps of its source in its definition.
-    gaps = _find_gaps(request, resolved) if purpose is Purpose.RUN else {}
-
     # These share one turn, because push-down leaves rows in DuckDB's memory, which must not wait for another turn.
     def rewrite_and_start(_: SqlConnection) -> StartedQuery:
-        if gaps:
-            draft.warnings += _check_gaps(resolved, gaps)
         run_passes(draft)
         request.executor.add_row_sources(draft.pushdown.tables)
         scanned = _define_tables(draft, resolved.filters, tables, may_filter=not session.orders_attributes)
@@ -86,22 +77,6 @@ async def start_in_duckdb(
         needs_event_order=draft.needs_event_order,
         warnings=draft.warnings,
     )
-
-
-def _find_gaps(request: StatementRequest, resolved: ResolvedStatement) -> dict[str, ViewGaps]:
-    """Return, by table name, the materialized views whose columns have gaps."""
-    topics = {**resolved.statement.tables, **{name: match.topic for name, match in resolved.matches.items()}}
-    found = {name: find_gaps(request.node, topic) for name, topic in topics.items()}
-    return {name: gaps for name, gaps in found.items() if gaps is not None}
-
-
-def _check_gaps(resolved: ResolvedStatement, gaps: Mapping[str, ViewGaps]) -> list[TopicWarning]:
-    warnings = check_gap_uses(resolved.binding, resolved.filters, gaps)
-    for name, match in resolved.matches.items():
-        if name in gaps:
-            columns = sorted({*list_used_columns(match.plan, match.selection), *match.query.by})
-            warnings += gaps[name].list_warnings(columns, match.selection.span, match.selection.conditions)
-    return warnings
 
 
 def _admits_pushdown(request: StatementRequest, resolved: ResolvedStatement, tables: OpenTables) -> bool:

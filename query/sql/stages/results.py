@@ -17,7 +17,6 @@ from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning, omit_reported
 
 from ...batched_result import BatchedResult
-from ...checks.escaping_views import list_escape_advice
 from ...patterns.service import merge_freshness
 from ..binding.statement import is_description
 from ..engine.executor import BatchChunk, StatementExecutor, read_chunk
@@ -59,7 +58,6 @@ async def finish_query(
 ) -> BatchedResult:
     """Return the result of a client's query. Raises: MisfitError."""
     warnings = await _complete_warnings(request, resolved, started)
-    warnings = [*warnings, *list_escape_advice(request.node, sorted({*resolved.statement.tables.values()}))]
     return _build_result(request, resolved, sources, started, warnings, described_topics=sources.snapshots)
 
 

@@ -1,18 +1,20 @@
 """Opens a table for each name that a statement reads, and collects the warnings about their data."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from sharding.api.streams import StreamSnapshot
-from store.inspection.evolution_warnings import omit_source_changes
 from store.inspection.topic_warnings import TopicWarning
 from store.query.planner import ScanPlan
 
-from ...checks.guess_losses import warn_of_lost_digits
+from ...checks.checklist import run_checks
+from ...checks.reads import FindInspector, ReadDescription
 from ...patterns.service import list_used_columns
 from ..binding.statement import Statement
 from ..binding.tables import TopicTable
 from ..engine.executor import Table
+from ..pushdown.gap_uses import check_gap_uses
 from ..sources.change_uses import ChangedTable, check_change_uses
 from ..sources.join_probes import JoinProbes
 from ..sources.latest_tables import LatestTables, open_latest_tables
@@ -68,9 +70,10 @@ async def open_tables(
         request.executor.cancel_on_interrupt(match_table)
         tables[name] = match_table
 
-    warnings = [*resolved.warnings, *latest.warnings, *await _find_warnings(resolved, sources, snapshots)]
+    warnings = [*resolved.warnings, *latest.warnings]
+    warnings += [warning for match in resolved.matches.values() for warning in match.plan.warnings]
+    warnings += await run_checks(request.node, *_describe_reads(request, resolved, sources, snapshots, is_step=is_step))
     warnings += await _check_changes(request, resolved, latest)
-    warnings += await _check_guesses(request, resolved, sources, is_step=is_step)
     for name in (*resolved.others, *resolved.schemas):
         if name not in tables:
             view = await ViewTable.open(request.node, statement.tables[name], resolved.schemas.get(name))
@@ -102,19 +105,44 @@ def _assign_snapshots(
     return assigned
 
 
-async def _find_warnings(
-    resolved: ResolvedStatement, sources: OpenSources, snapshots_by_table: Mapping[str, StreamSnapshot]
-) -> list[TopicWarning]:
-    """Return the warnings about the attributes that a statement may use, from all of its topics."""
-    tables = resolved.statement.tables
-    warnings = [warning for match in resolved.matches.values() for warning in match.plan.warnings]
+def _describe_reads(
+    request: StatementRequest,
+    resolved: ResolvedStatement,
+    sources: OpenSources,
+    snapshots_by_table: Mapping[str, StreamSnapshot],
+    *,
+    is_step: bool,
+) -> Iterator[ReadDescription]:
+    statement = resolved.statement
     for topic, snapshot in sources.snapshots.items():
-        used = _list_used_attributes(resolved, topic, snapshot)
-        # An overlay brings its own warnings, so each distinct snapshot of the topic reports.
-        distinct = {id(read): read for name, read in snapshots_by_table.items() if tables[name] == topic}
-        for read in distinct.values() or [snapshot]:
-            found = await read.find_warnings(used)
-            warnings += omit_source_changes(found) if _reads_only_latest(resolved.statement, topic) else found
+        names = [name for name, table_topic in statement.tables.items() if table_topic == topic]
+        # An overlay brings its own warnings, so each distinct snapshot of the topic is checked.
+        assigned = [snapshots_by_table[name] for name in names if name in snapshots_by_table]
+        for checked in {id(one): one for one in assigned}.values() or [snapshot]:
+            yield ReadDescription(
+                topic=topic,
+                snapshot=checked,
+                snapshot_span=sources.spans[topic],
+                span=sources.spans[topic],
+                columns=_list_used_attributes(resolved, topic, snapshot),
+                trace_deciding_columns=partial(_trace_deciding_columns, request, resolved),
+                reads_latest=any(name in statement.latest for name in names),
+                reads_history=not names or any(name not in statement.latest for name in names),
+                is_step=is_step,
+            )
+
+
+async def _trace_deciding_columns(
+    request: StatementRequest, resolved: ResolvedStatement, find_inspector: FindInspector
+) -> list[TopicWarning]:
+    topics = {**resolved.statement.tables, **{name: match.topic for name, match in resolved.matches.items()}}
+    found = {name: find_inspector(topic) for name, topic in topics.items()}
+    inspectors = {name: inspector for name, inspector in found.items() if inspector is not None}
+    warnings = await request.executor.run(lambda _: check_gap_uses(resolved.binding, resolved.filters, inspectors))
+    for name, match in resolved.matches.items():
+        if name in inspectors:
+            columns = sorted({*list_used_columns(match.plan, match.selection), *match.query.by})
+            warnings += inspectors[name].list_warnings(columns, match.selection.span, match.selection.conditions)
     return warnings
 
 
@@ -125,25 +153,6 @@ async def _check_changes(
     if not tables:
         return []
     return await request.executor.run(lambda _: check_change_uses(resolved.binding, resolved.filters, tables))
-
-
-async def _check_guesses(
-    request: StatementRequest, resolved: ResolvedStatement, sources: OpenSources, *, is_step: bool
-) -> list[TopicWarning]:
-    statement = resolved.statement
-    warnings: list[TopicWarning] = []
-    for topic, snapshot in sources.snapshots.items():
-        used = _list_used_attributes(resolved, topic, snapshot)
-        is_latest = _reads_only_latest(statement, topic)
-        warnings += await warn_of_lost_digits(
-            request.node, topic, snapshot, sources.spans[topic], used, is_latest=is_latest, is_step=is_step
-        )
-    return warnings
-
-
-def _reads_only_latest(statement: Statement, topic: str) -> bool:
-    tables = [name for name, read in statement.tables.items() if read == topic]
-    return bool(tables) and all(name in statement.latest for name in tables)
 
 
 def _list_used_attributes(resolved: ResolvedStatement, topic: str, snapshot: StreamSnapshot) -> Collection[str] | None:

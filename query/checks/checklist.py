@@ -1,0 +1,42 @@
+"""The one list of checks, which every reader runs for each topic that it reads.
+
+To add a check, write a function of the type `Check` and add it to `CHECKS`. Then give it a row of faulty data in
+`tests/query/checks/test_checklist.py`, which sends that data through every reader.
+
+Every query runs every check, including a cached statement that takes a fraction of a millisecond. A check therefore
+first decides from the catalog whether it concerns the topic, and only then opens the snapshot or waits for anything.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from sharding.api.node import NodeApi
+from store.inspection.evolution_warnings import omit_source_changes
+from store.inspection.topic_warnings import TopicWarning
+
+from .column_gaps import check_column_gaps
+from .escaping_views import check_escaping_view
+from .guess_losses import check_lost_digits
+from .reads import ReadDescription
+
+Check = Callable[[NodeApi, ReadDescription], Awaitable[Sequence[TopicWarning]]]
+
+
+async def check_records(_node: NodeApi, read: ReadDescription) -> Sequence[TopicWarning]:
+    """Return what the store knows about the records, such as mistyped values. `widening.py` acts on those."""
+    warnings = await read.snapshot.find_warnings(read.columns)
+    return warnings if read.reads_history else omit_source_changes(warnings)
+
+
+CHECKS: Final[Sequence[Check]] = (check_records, check_lost_digits, check_column_gaps, check_escaping_view)
+
+
+async def run_checks(node: NodeApi, *reads: ReadDescription) -> list[TopicWarning]:
+    """Return the warnings about the reads of one query, each only once."""
+    warnings: list[TopicWarning] = []
+    for read in reads:
+        for check in CHECKS:
+            for warning in await check(node, read):
+                if warning not in warnings:
+                    warnings.append(warning)
+    return warnings

@@ -1,0 +1,104 @@
+"""The queries `events`, `latest` and `aggregate`, for HTTP, its followers and the embedded database.
+
+The store computes them. This module adds the warnings of `checks/`, and repeats a query whose warnings have widened a
+guessed attribute.
+"""
+
+from collections.abc import AsyncGenerator
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import cast
+
+from sharding.api.consistency import Consistency, Finality
+from sharding.api.node import NodeApi
+from sharding.api.streams import AggregateResult, EventsResult, ResultMetadata, StreamApi, WatermarkDescription
+from sharding.services.stream_access import open_stream
+from sharding.streams.stream import list_named_columns
+from store.model.events import TimeRange
+from store.model.queries import AggregateQuery, EventsQuery
+
+from .checks.checklist import run_checks
+from .checks.reads import DeferredSnapshot, ReadDescription, list_deciding_columns
+from .checks.widening import AttributeWidener
+
+
+class EventQueryService:
+    """Opens topics for queries. It outlives them, because the widener remembers which records it has searched."""
+
+    def __init__(self, node: NodeApi) -> None:
+        self._node = node
+        self._widener = AttributeWidener(node)
+
+    async def open(self, topic: str) -> "CheckedStream":
+        """Raises: the errors of `open_stream`."""
+        return CheckedStream(self._node, await open_stream(self._node, topic), self._widener)
+
+
+@dataclass(slots=True)
+class CheckedStream:
+    """The part of `StreamApi` that queries and followers use, for one request."""
+
+    node: NodeApi
+    stream: StreamApi
+    widener: AttributeWidener
+    followed_span: TimeRange | None = None
+    """The time range that a follower of events has asked for. Its later queries read new events of any time."""
+
+    async def events(self, query: EventsQuery, *, after: str | None = None, consistency: Consistency) -> EventsResult:
+        async def begin_and_check() -> EventsResult:
+            result = await self.stream.events(query, after=after, consistency=consistency)
+            try:
+                meta = await self._check(query, result.meta, after, consistency)
+            except BaseException:
+                await _close_events(result)
+                raise
+            return result if meta is result.meta else replace(result, meta=meta)
+
+        return await self.widener.run(begin_and_check, _close_events)
+
+    async def aggregate(
+        self, query: AggregateQuery, *, after: str | None = None, consistency: Consistency
+    ) -> AggregateResult:
+        async def compute_and_check() -> AggregateResult:
+            result = await self.stream.aggregate(query, after=after, consistency=consistency)
+            return AggregateResult(await self._check(query, result.meta, after, consistency), result.table)
+
+        return await self.widener.run(compute_and_check)
+
+    async def wait_for_records(self, as_of: str, wait_s: float) -> bool:
+        return await self.stream.wait_for_records(as_of, wait_s)
+
+    async def wait_for_tick(self, number: int, wait_s: float) -> bool:
+        return await self.stream.wait_for_tick(number, wait_s)
+
+    async def describe_watermark(self) -> WatermarkDescription:
+        return await self.stream.describe_watermark()
+
+    async def _check(
+        self, query: AggregateQuery | EventsQuery, meta: ResultMetadata, after: str | None, consistency: Consistency
+    ) -> ResultMetadata:
+        """Return the metadata of a result with the warnings of all checks."""
+        # The token of the result would select the same events, but may need a quorum that the query did not.
+        take = partial(
+            self.stream.take_snapshot, query.span, consistency=consistency, finality=Finality.NO_ATTRIBUTES, after=after
+        )
+        snapshot = DeferredSnapshot(take, meta.warnings)
+        read = ReadDescription(
+            topic=self.stream.topic.name,
+            snapshot=snapshot,
+            snapshot_span=query.span,
+            span=query.span if self.followed_span is None else self.followed_span,
+            conditions=query.conditions,
+            columns=list_named_columns(query),
+            list_deciding_columns=partial(list_deciding_columns, query),
+        )
+        try:
+            warnings = await run_checks(self.node, read)
+        finally:
+            snapshot.release()
+        return replace(meta, warnings=warnings) if warnings else meta
+
+
+async def _close_events(result: EventsResult) -> None:
+    if isinstance(result.batches, AsyncGenerator):
+        await cast("AsyncGenerator[object]", result.batches).aclose()
