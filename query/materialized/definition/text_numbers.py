@@ -8,8 +8,8 @@ from store.model.fields import AttributeType
 from store.model.identifiers import unquote_name
 from store.model.schema import Schema
 
+from ...sql.analysis.lineage import Reach, iter_values
 from ...sql.binding.bindings import Column
-from ...sql.sources.fields.uses import iter_values
 from ...sql.stages.analysis import AnalyzedStatement
 from ...sql.syntax.lexer import tokenize
 from ...sql.syntax.syntax_tree import fold_name
@@ -31,7 +31,7 @@ def find_text_numbers(topics: TopicsApi, analyzed: AnalyzedStatement, source: To
 
     copies = set[str]()
     for column in analyzed.binding.queries[0].columns:
-        leaves = iter_values([column], analyzed.binding, is_order=True)
+        leaves = iter_values([column], analyzed.binding, Reach.EDITS)
         if any(isinstance(leaf, Column) and is_marked(leaf) for leaf in leaves):
             copies.add(fold_name(column.name))
     return [key for key, kind in schema.members.items() if kind is AttributeType.STRING and fold_name(key) in copies]

@@ -19,7 +19,7 @@ from enum import Enum, auto
 from typing import Final, Generic, TypeVar, cast
 
 from ..binding.bindings import Binding, Column, Relation, Source
-from ..syntax.constant_times import get_arguments, get_cast_type
+from ..syntax.constant_times import get_arguments
 from ..syntax.expressions import get_function, has_star, iter_expressions, keeps_rows, list_alike
 from ..syntax.syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text
 from .functions import Flow, Trait, get_row
@@ -141,7 +141,8 @@ def _list_edited(value: Value, binding: Binding, reach: Reach) -> Sequence[Value
         return []
     if value.get("type") in SUBSCRIPTS:
         return get_nodes(value, "children")[:1]
-    if reach is Reach.CHARACTERS and get_cast_type(value) in TEXT_TYPES:
+    cast_type = get_text(get_node(value, "type_expr"), "type_name")
+    if reach is Reach.CHARACTERS and cast_type.upper() in TEXT_TYPES:
         return [get_node(value, "child")]
     row = get_row(value)
     return row.sources.select(list_operands(value, binding)) if Trait.EDITS in row.traits else []

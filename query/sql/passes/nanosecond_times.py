@@ -25,8 +25,8 @@ from store.inspection.warning_codes import WarningCode
 from store.limits.nonblocking import before_long_work
 from store.model.schema import AttributeType
 
+from ..analysis.lineage import list_stored
 from ..binding.bindings import Column
-from ..sources.fields.uses import list_stored
 from ..syntax.constant_times import StatementInputs, fold_timestamp_us, get_arguments, read_text
 from ..syntax.expressions import (
     CHOOSING_FUNCTIONS,

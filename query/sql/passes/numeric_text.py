@@ -15,9 +15,10 @@ from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
 
 from ...number_texts import DECIMAL_DIGITS_MAX, count_digits
+from ..analysis.lineage import SUBSCRIPTS, iter_values
 from ..binding.bindings import Column, Join, Source
 from ..binding.bound_plan import read_marked_types
-from ..sources.fields.uses import INEQUALITY, SUBSCRIPTS, iter_values
+from ..sources.fields.uses import INEQUALITY
 from ..syntax.constant_times import get_arguments, get_cast_type, read_text
 from ..syntax.expressions import (
     NULL,

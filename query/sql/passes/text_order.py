@@ -26,11 +26,13 @@ from store.errors import InvalidQueryError
 
 from ...decoding.fidelity import Fidelity
 from ...number_texts import NUMBER, choose_cast
+from ..analysis.functions import Trait, get_row
+from ..analysis.lineage import Reach, iter_values
 from ..binding.bindings import Binding, Column, Relation
 from ..engine.executor import StatementExecutor
 from ..engine.process import SqlConnection
 from ..sources.fields.resolver import FieldResolver
-from ..sources.fields.uses import BY_FIRST, BY_SECOND, EXTREME, INEQUALITY, iter_values, list_pivot_expressions
+from ..sources.fields.uses import INEQUALITY, list_pivot_expressions
 from ..syntax.constant_times import get_arguments, read_text
 from ..syntax.error_hints import OWN_ERROR_MARK
 from ..syntax.errors import DuckDbError, SqlFault
@@ -100,7 +102,7 @@ def watch_shapes(resolver: FieldResolver, binding: Binding) -> bool:
 
 def _trace_fields(resolver: FieldResolver, ordering: _Ordering, binding: Binding) -> dict[Fidelity, str]:
     """Return the undeclared fields of quoted numbers that one place orders, with their names."""
-    quoted = resolver.trace_quoted_numbers(iter_values(ordering.values, binding, is_order=True), binding)
+    quoted = resolver.trace_quoted_numbers(iter_values(ordering.values, binding, Reach.EDITS), binding)
     # An identifier is text, although it consists of digits, so its order is not in doubt.
     return {field: name for field, name in quoted.items() if not field.is_identifier}
 
@@ -125,7 +127,7 @@ def _trace_attributes(
 ) -> list[_Attribute]:
     return [
         (leaf.table, leaf.stored.name)
-        for leaf in iter_values(ordering.values, binding, is_order=True)
+        for leaf in iter_values(ordering.values, binding, Reach.EDITS)
         if isinstance(leaf, Column) and leaf.stored and _is_text_number(text_numbers, leaf)
     ]
 
@@ -217,7 +219,7 @@ class OrderCheck:
         await executor.run(lambda connection: connection.run("ROLLBACK"))
 
     def _iter_leaves(self, ordering: _Ordering) -> Iterator[Json | Column]:
-        return iter_values(ordering.values, self._binding, is_order=True)
+        return iter_values(ordering.values, self._binding, Reach.EDITS)
 
     def _find_doubtful_clause(self) -> str:
         """Return a clause that orders several shapes and has no place for a prefix, or an empty string."""
@@ -443,13 +445,13 @@ def _iter_operand_groups(expression: Json, arguments: list[Json]) -> Iterator[li
         for key in keys:
             yield [key]
 
-    function = get_text(expression, "function_name").lower()
+    traits = get_row(expression).traits
     comparison = get_text(expression, "comparison_type") or get_text(expression, "type")
-    if BY_FIRST.fullmatch(function):
+    if Trait.ORDERS_FIRST in traits:
         yield arguments[:1]
-    elif BY_SECOND.fullmatch(function):
+    elif Trait.ORDERS_SECOND in traits:
         yield arguments[1:2]
-    elif EXTREME.fullmatch(function):
+    elif Trait.ORDERS_ALL in traits:
         yield arguments
     elif INEQUALITY.match(comparison):
         # In `price > ANY (SELECT …)`, the left side is the child.

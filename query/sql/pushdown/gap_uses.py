@@ -6,10 +6,10 @@ from typing import Final
 from store.inspection.topic_warnings import TopicWarning
 
 from ...checks.reads import ColumnInspector
+from ..analysis.lineage import ColumnTracer, iter_compared_columns
 from ..binding.bindings import Binding, Column, Relation
 from ..syntax.expressions import is_aggregate, is_constant, list_sort_keys
 from ..syntax.syntax_tree import Json, get_node, get_nodes, get_text
-from .column_tracer import ColumnTracer, iter_compared_columns
 from .table_filters import TableFilters
 
 _CLAUSES: Final = ("where_clause", "group_expressions", "having", "qualify")

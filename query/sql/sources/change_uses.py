@@ -12,8 +12,8 @@ from store.model.field_paths import FieldPath, RecordPart, Step
 from store.model.fields import AttributeType, Field
 from store.model.schema import Schema
 
+from ..analysis.lineage import ColumnTracer
 from ..binding.bindings import Binding, Column, Source
-from ..pushdown.column_tracer import ColumnTracer
 from ..pushdown.null_routes import Route, find_null_routes
 from ..pushdown.null_rows import RowColumns, may_change_result
 from ..pushdown.table_filters import TableFilters

@@ -27,13 +27,13 @@ from store.query.record_blocks import RecordBlock
 from ....decoding.edge_scan import UNLIMITED, EdgeScan
 from ....decoding.fidelity import Fidelity, to_text
 from ....decoding.field_uses import Use
+from ...analysis.lineage import iter_values, list_stored
 from ...binding.bindings import Binding
 from ...syntax.constant_times import get_arguments
 from ...syntax.expressions import get_function
 from ...syntax.syntax_tree import get_node
 from .messages import to_attribute
 from .search import FieldSearch
-from .uses import iter_values, list_stored
 
 _SUMS: Final = frozenset(("sum", "fsum", "kahan_sum", "sumkahan", "avg", "favg", "mean"))
 _TERMS: Final = frozenset(("+", "-", "*", "abs", "round"))

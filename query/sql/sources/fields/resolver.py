@@ -25,6 +25,7 @@ from ....decoding.edge_scan import SEARCHED
 from ....decoding.fidelity import Fidelity
 from ....decoding.field_uses import Use
 from ....snapshots import release_snapshots, take_snapshots
+from ...analysis.lineage import list_stored
 from ...binding.binder import USER, bind_names
 from ...binding.bindings import Binding, Candidate, Column, Need, Reference
 from ...binding.statement import Statement
@@ -44,7 +45,7 @@ from .rewriting import NamedField, RewrittenStatement, add_fields, find_provider
 from .search import FieldSearch
 from .short_names import ShortName, bind_short_names, find_short_name
 from .source import FieldSource, MisfitError
-from .uses import find_uses, list_stored
+from .uses import find_uses
 
 SLOW_RECORDS_MIN: Final = 100_000
 """A statement that decodes this many records gets a warning with the command that declares its fields."""
