@@ -11,7 +11,14 @@ from typing import cast
 
 from sharding.api.consistency import Consistency, Finality
 from sharding.api.node import NodeApi
-from sharding.api.streams import AggregateResult, EventsResult, ResultMetadata, StreamApi, WatermarkDescription
+from sharding.api.streams import (
+    AggregateResult,
+    EventsResult,
+    ResultMetadata,
+    StreamApi,
+    StreamSnapshot,
+    WatermarkDescription,
+)
 from sharding.services.stream_access import open_stream
 from sharding.streams.stream import list_named_columns
 from store.model.events import TimeRange
@@ -31,7 +38,7 @@ class EventQueryService:
 
     async def open(self, topic: str) -> "CheckedStream":
         """Raises: the errors of `open_stream`."""
-        return CheckedStream(self._node, await open_stream(self._node, topic), self._widener)
+        return CheckedStream(self._node, topic, await open_stream(self._node, topic), self._widener)
 
 
 @dataclass(slots=True)
@@ -39,6 +46,7 @@ class CheckedStream:
     """The part of `StreamApi` that queries and followers use, for one request."""
 
     node: NodeApi
+    topic: str
     stream: StreamApi
     widener: AttributeWidener
     followed_span: TimeRange | None = None
@@ -61,7 +69,8 @@ class CheckedStream:
     ) -> AggregateResult:
         async def compute_and_check() -> AggregateResult:
             result = await self.stream.aggregate(query, after=after, consistency=consistency)
-            return AggregateResult(await self._check(query, result.meta, after, consistency), result.table)
+            meta = await self._check(query, result.meta, after, consistency)
+            return result if meta is result.meta else replace(result, meta=meta)
 
         return await self.widener.run(compute_and_check)
 
@@ -78,13 +87,16 @@ class CheckedStream:
         self, query: AggregateQuery | EventsQuery, meta: ResultMetadata, after: str | None, consistency: Consistency
     ) -> ResultMetadata:
         """Return the metadata of a result with the warnings of all checks."""
-        # The token of the result would select the same events, but may need a quorum that the query did not.
-        take = partial(
-            self.stream.take_snapshot, query.span, consistency=consistency, finality=Finality.NO_ATTRIBUTES, after=after
-        )
-        snapshot = DeferredSnapshot(take, meta.warnings)
+
+        async def take_snapshot() -> StreamSnapshot:
+            # The token of the result would select the same events, but may need a quorum that the query did not.
+            return await self.stream.take_snapshot(
+                query.span, consistency=consistency, finality=Finality.NO_ATTRIBUTES, after=after
+            )
+
+        snapshot = DeferredSnapshot(take_snapshot, meta.warnings)
         read = ReadDescription(
-            topic=self.stream.topic.name,
+            topic=self.topic,
             snapshot=snapshot,
             snapshot_span=query.span,
             span=query.span if self.followed_span is None else self.followed_span,
