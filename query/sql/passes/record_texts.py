@@ -9,6 +9,9 @@ from collections.abc import Sequence
 from functools import cached_property, partial
 from typing import Final
 
+from ..analysis.functions import Flow, Trait, get_row, select_names
+from ..analysis.lineage import Reach, iter_values
+from ..analysis.types import RECORD_COLUMNS, Kind, TypeFinder, get_cast_target, is_cast_to_texts, list_choices
 from ..binding.bindings import Column, Join, Relation
 from ..syntax.byte_texts import (
     escape_bytes,
@@ -32,55 +35,18 @@ from ..syntax.expressions import (
 )
 from ..syntax.nested_byte_texts import has_nested_bytes, make_nested_texts
 from ..syntax.syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text
-from .binary_types import (
-    BLOB,
-    LITERAL,
-    NULL,
-    RECORD_COLUMNS,
-    TEXT,
-    TEXT_RESULTS,
-    UNKNOWN,
-    BinaryTypes,
-    get_cast_target,
-    is_cast_to_texts,
-    list_choices,
-)
 from .draft import Draft
 from .header_members import list_header_documents
 from .modifier_nesting import make_subquery, select_all
-from .text_parts import list_text_parts
 
-_LIKE_OPERATORS: Final = frozenset(("~~", "!~~", "~~*", "!~~*"))
-_TEXT_FUNCTIONS: Final = TEXT_RESULTS | _LIKE_OPERATORS | {
-    "^@", "~~~", "ascii", "char_length", "character_length", "damerau_levenshtein", "editdist3", "ends_with", "hamming",
-    "ilike_escape", "instr", "jaccard", "jaro_similarity", "jaro_winkler_similarity", "length_grapheme", "levenshtein",
-    "like_escape", "mismatches", "not_ilike_escape", "not_like_escape", "ord", "position", "prefix", "regexp_extract",
-    "regexp_extract_all", "regexp_full_match", "regexp_matches", "regexp_split_to_array", "regexp_split_to_table",
-    "split", "starts_with", "str_split", "str_split_regex", "string_split", "string_split_regex", "string_to_array",
-    "strpos", "strptime", "suffix", "try_strptime", "unicode",
-}  # fmt: skip
-"""Their first argument is text. `length` is missing, because it could mean bytes or characters."""
+_TEXT_FUNCTIONS: Final = select_names(Trait.TAKES_TEXT)
 _TEXT_OR_LIST_FUNCTIONS: Final = frozenset(("concat", "contains"))
-_CONTAINER_FUNCTIONS: Final = frozenset(("array_agg", "array_value", "list", "list_value", "row", "struct_pack"))
-_SERIALIZING_FUNCTIONS: Final = frozenset({
-    "array_to_json", "array_to_string", "json_array", "json_group_array", "json_group_object", "json_object",
-    "json_quote", "list_string_agg", "row_to_json", "to_json",
-})  # fmt: skip
-"""They write their arguments as text, including the elements of lists and structs."""
-_FORMATTING_FUNCTIONS: Final = frozenset(("concat_ws", "format", "group_concat", "listagg", "printf", "string_agg"))
-"""The text functions that also accept a list or a struct, which they cast to text."""
+_SERIALIZING_FUNCTIONS: Final = select_names(Trait.SERIALIZES)
+_FORMATTING_FUNCTIONS: Final = select_names(Trait.FORMATS)
 _AGGREGATING_FUNCTIONS: Final = frozenset(("aggregate", "array_aggr", "array_aggregate", "list_aggr", "list_aggregate"))
-_SEARCHING_FUNCTIONS: Final = _LIKE_OPERATORS | {
-    "^@", "~~~", "array_contains", "array_has", "array_position", "contains", "ends_with", "instr", "list_contains",
-    "list_has", "list_position", "position", "prefix", "replace", "split", "split_part", "starts_with", "str_split",
-    "string_split", "string_to_array", "strpos", "suffix",
-}  # fmt: skip
-"""They look for their second argument in the first."""
+_SEARCHING_FUNCTIONS: Final = select_names(Trait.SEARCHES)
 _ESCAPING_LIKES: Final = frozenset(("ilike_escape", "like_escape", "not_ilike_escape", "not_like_escape"))
-_REGEX_FUNCTIONS: Final = frozenset({
-    "regexp_extract", "regexp_extract_all", "regexp_full_match", "regexp_matches", "regexp_replace",
-    "regexp_split_to_array", "regexp_split_to_table", "str_split_regex", "string_split_regex",
-})  # fmt: skip
+_REGEX_FUNCTIONS: Final = select_names(Trait.REGEX)
 _COMPARED: Final = "(compared)"
 
 
@@ -97,7 +63,7 @@ def convert_record_texts(draft: Draft) -> bool:
     columns = draft.statement.columns
     has_records = bool(draft.schemas or draft.others)
     reads_bytes = has_records and (columns is None or not RECORD_COLUMNS.isdisjoint(columns))
-    if not reads_bytes and not any(get_cast_target(one) == BLOB for one in draft.binding.expressions):
+    if not reads_bytes and not any(get_cast_target(one) == Kind.BLOB for one in draft.binding.expressions):
         return False
     conversions = _Conversions(draft, reads_bytes=reads_bytes)
     conversions.collect()
@@ -113,7 +79,7 @@ class _Conversions:
     def __init__(self, draft: Draft, *, reads_bytes: bool) -> None:
         self._draft = draft
         self._reads_bytes = reads_bytes
-        self._types = BinaryTypes(draft)
+        self._types = TypeFinder(draft.binding, draft.inputs)
         self.untyped: list[Json] = []
         """The operands whose type only DuckDB knows."""
         self._probe_casts: dict[int, str] = {}
@@ -137,7 +103,7 @@ class _Conversions:
                 self._visit_cast(node)
             elif self._reads_bytes:
                 self._visit_use(node)
-        decoded_ids = {id(one) for one in self._casts if get_cast_target(one) == TEXT}
+        decoded_ids = {id(one) for one in self._casts if get_cast_target(one) == Kind.TEXT}
         decoded_ids.update(map(id, self._blobs), self._containers)
         if decoded_ids:
             for node in self._draft.binding.expressions:
@@ -147,13 +113,13 @@ class _Conversions:
 
     def fetch_types(self) -> None:
         self._type_trees = self._draft.find_type_trees(self.untyped, self._probe_casts)
-        self._types.add({number: get_text(kind, "id") for number, kind in self._type_trees.items()})
+        self._types.add_planned(self._type_trees)
 
     def apply(self) -> bool:
         for query, join in self._joins:
             self._replace_using(join, query)
         for node in self._casts:
-            make = make_text if get_cast_target(node) == TEXT else make_bytes
+            make = make_text if get_cast_target(node) == Kind.TEXT else make_bytes
             replace_node(node, make(get_node(node, "child")))
         for node in self._blobs:
             wrap(node, make_text)
@@ -177,24 +143,24 @@ class _Conversions:
         )
         return any(changes)
 
-    def _find_type(self, operand: Json) -> str:
-        kind = self._types.find(operand)
-        if kind == UNKNOWN:
+    def _find_type(self, operand: Json) -> Kind:
+        kind = self._types.find_kind(operand)
+        if kind == Kind.UNKNOWN:
             self.untyped.append(operand)
         return kind
 
     def _is_record_bytes(self, operand: Json) -> bool:
-        return self._reads_bytes and self._types.may_be_record_bytes(operand) and self._find_type(operand) == BLOB
+        return self._reads_bytes and self._types.may_be_record_bytes(operand) and self._find_type(operand) == Kind.BLOB
 
     def _visit_cast(self, node: Json) -> None:
         target, child = get_cast_target(node), get_node(node, "child")
         # The columns of a star have several types, which `make_text` tells apart.
         is_star = self._reads_bytes and child["class"] == "STAR"
-        decodes = target == TEXT and (is_star or self._is_record_bytes(child))
-        encodes = target == BLOB and self._find_type(child) == TEXT
+        decodes = target == Kind.TEXT and (is_star or self._is_record_bytes(child))
+        encodes = target == Kind.BLOB and self._find_type(child) == Kind.TEXT
         if decodes or encodes:
             self._casts.append(node)
-        elif target == BLOB:
+        elif target == Kind.BLOB:
             self._convert_to_bytes(child)
         elif is_cast_to_texts(node):
             self._convert_elements(child)
@@ -228,7 +194,7 @@ class _Conversions:
             if name in _FORMATTING_FUNCTIONS:
                 self._convert_elements(argument)
         if name in _TEXT_FUNCTIONS and arguments:
-            self._probe_casts[id(arguments[0])] = TEXT
+            self._probe_casts[id(arguments[0])] = Kind.TEXT.value
 
     def _visit_list_aggregate(self, arguments: Sequence[Json]) -> None:
         aggregate = read_text(arguments[1], self._draft.inputs) if len(arguments) > 1 else None
@@ -237,7 +203,7 @@ class _Conversions:
 
     def _visit_nullif(self, arguments: Sequence[Json]) -> None:
         """Convert the second argument, because the first is also the result."""
-        if arguments and self._types.find(arguments[0]) in {TEXT, LITERAL}:
+        if arguments and self._types.find_kind(arguments[0]) in {Kind.TEXT, Kind.LITERAL}:
             self._convert_to_text(arguments[-1])
         else:
             self._visit_comparison(arguments)
@@ -251,14 +217,15 @@ class _Conversions:
             operands = [get_node(node, "child"), node]
         else:
             operands = [] if list_choices(node) else list_alike(node)
-        parts = list_text_parts(self._draft.binding, operands, decoded_ids)
-        if decoded_ids.isdisjoint(map(id, parts)):
+        values = iter_values(operands, self._draft.binding, Reach.CHARACTERS, leaf_ids=decoded_ids)
+        parts = {id(value): value for value in values if not isinstance(value, Column)}
+        if decoded_ids.isdisjoint(parts):
             return
         is_backslash_like = name in _ESCAPING_LIKES and self._read_escaped(get_arguments(node)[-1]) == "\\"
         doubles_backslashes = is_backslash_like or name in _REGEX_FUNCTIONS
         resolve = resolve_pattern_escapes if doubles_backslashes else resolve_printable_escapes
         changed_ids = {*map(id, self._casts), *(id(literal) for literal, _ in self._literals)}
-        for part in parts:
+        for part in parts.values():
             if id(part) in changed_ids:
                 continue
             if self._casts_other_bytes(part):
@@ -269,7 +236,7 @@ class _Conversions:
     def _visit_concatenation(self, operands: Sequence[Json]) -> None:
         if any(map(self._types.may_be_record_bytes, operands)):
             kinds = {self._find_type(one) for one in operands}
-            if kinds - {BLOB, UNKNOWN, NULL}:
+            if kinds - {Kind.BLOB, Kind.UNKNOWN, Kind.NULL}:
                 for operand in operands:
                     self._convert_to_text(operand)
 
@@ -278,10 +245,10 @@ class _Conversions:
         if not any(map(self._types.may_be_record_bytes, operands)):
             return
         kinds = {self._find_type(one) for one in operands}
-        if TEXT in kinds:
+        if Kind.TEXT in kinds:
             for operand in operands:
                 self._convert_to_text(operand)
-        elif BLOB in kinds:
+        elif Kind.BLOB in kinds:
             for operand in operands:
                 self._convert_to_bytes(operand)
 
@@ -296,7 +263,7 @@ class _Conversions:
                     self._set_literal(operand, format_bytes(parse_bytes(self._read_escaped(operand))))
             return
         if not any(map(self._types.may_be_record_bytes, operands)):
-            if any(self._types.find(one) == BLOB for one in operands):
+            if any(self._types.find_kind(one) == Kind.BLOB for one in operands):
                 # DuckDB would cast the text back to a BLOB, which fails beyond ASCII.
                 self._texts += filter(self._is_record_text, operands)
             return
@@ -305,7 +272,7 @@ class _Conversions:
         for operand in texts:
             if blobs:
                 self._convert_to_bytes(operand)
-            elif self._types.find(operand) == UNKNOWN and len(texts) > 1:
+            elif self._types.find_kind(operand) == Kind.UNKNOWN and len(texts) > 1:
                 self.untyped.append(operand)
 
     def _visit_subquery(self, node: Json) -> None:
@@ -317,26 +284,26 @@ class _Conversions:
         [column] = query.columns
         item = column.expression
         if self._is_record_bytes(child):
-            if item is not None and self._find_type(item) != BLOB:
-                self._probe_casts[id(item)] = BLOB
-            if self._types.find(column) == TEXT:
+            if item is not None and self._find_type(item) != Kind.BLOB:
+                self._probe_casts[id(item)] = Kind.BLOB.value
+            if self._types.find_kind(column) == Kind.TEXT:
                 self._subqueries.append(subquery)
         elif self._may_need_bytes(child):
-            is_binary = self._types.find(column) == BLOB if item is None else self._is_record_bytes(item)
+            is_binary = self._types.find_kind(column) == Kind.BLOB if item is None else self._is_record_bytes(item)
             if is_binary:
                 self._convert_to_bytes(child)
 
     def _convert_to_text(self, operand: Json) -> None:
         if self._is_record_bytes(operand):
             self._blobs.append(operand)
-            self._probe_casts[id(operand)] = TEXT
+            self._probe_casts[id(operand)] = Kind.TEXT.value
 
     def _convert_elements(self, container: Json) -> None:
         """Convert the bytes in a list, a struct or a map that is about to become text.
 
         If a call builds it right here, its arguments are converted, which needs no plan.
         """
-        if get_function(container) not in _CONTAINER_FUNCTIONS:
+        if not get_function(container) or get_row(container).flow not in {Flow.LISTS, Flow.PACKS}:
             self._convert_container(container)
             return
         elements = get_arguments(container)
@@ -364,17 +331,17 @@ class _Conversions:
     def _convert_to_bytes(self, operand: Json) -> None:
         if not self._may_need_bytes(operand):
             return
-        self._probe_casts[id(operand)] = BLOB
+        self._probe_casts[id(operand)] = Kind.BLOB.value
         if operand["class"] == "CONSTANT":
             self._set_literal(operand, escape_bytes(parse_bytes(read_text(operand, self._draft.inputs) or "")))
-        elif self._find_type(operand) in {TEXT, LITERAL}:
+        elif self._find_type(operand) in {Kind.TEXT, Kind.LITERAL}:
             self._texts.append(operand)
 
     def _may_need_bytes(self, operand: Json) -> bool:
         """Return whether an operand may be text that DuckDB's cast to BLOB rejects."""
         text = read_text(operand, self._draft.inputs)
         if text is None:
-            return self._types.find(operand) in {TEXT, UNKNOWN}
+            return self._types.find_kind(operand) in {Kind.TEXT, Kind.UNKNOWN}
         return not text.isascii() or "\\" in text
 
     def _read_escaped(self, operand: Json) -> str:
@@ -389,19 +356,24 @@ class _Conversions:
     def _is_record_text(self, operand: Json) -> bool:
         """Return whether an operand is the cast of a record's bytes to text, or a column that has only such casts."""
         values = [one.expression or {} for one in self._draft.binding.list_origins(operand)] or [operand]
-        return all(get_cast_target(one) == TEXT and self._is_record_bytes(get_node(one, "child")) for one in values)
+        return all(
+            get_cast_target(one) == Kind.TEXT and self._is_record_bytes(get_node(one, "child")) for one in values
+        )
 
     def _casts_other_bytes(self, operand: Json) -> bool:
         """Return whether an operand casts a BLOB to text that does not come from a record, such as `unhex(id)`."""
-        if get_cast_target(operand) != TEXT:
+        if get_cast_target(operand) != Kind.TEXT:
             return False
         child = get_node(operand, "child")
-        return self._types.find(child) == BLOB and not self._types.may_be_record_bytes(child)
+        return self._types.find_kind(child) == Kind.BLOB and not self._types.may_be_record_bytes(child)
 
     def _needs_condition(self, join: Join, query: Relation) -> bool:
         """Return whether USING compares bytes with text, in a join whose merged columns are those of its left side."""
         pairs = [*zip(join.partners, join.using, strict=True)]
-        if not any({self._types.find(left), self._types.find(right)} == {BLOB, TEXT} for left, right in pairs):
+        if not any(
+            {self._types.find_kind(left), self._types.find_kind(right)} == {Kind.BLOB, Kind.TEXT}
+            for left, right in pairs
+        ):
             return False
         names = {fold_name(one.name) for one in join.using}
         other_names = {fold_name(one.name) for other in query.joins if other is not join for one in other.using}
@@ -415,9 +387,9 @@ class _Conversions:
         stars = [one for one in query.expressions if one["class"] == "STAR" and not one.get("relation_name")]
         conditions: list[Json] = []
         for left, right in zip(join.partners, join.using, strict=True):
-            is_mixed = {self._types.find(left), self._types.find(right)} == {BLOB, TEXT}
+            is_mixed = {self._types.find_kind(left), self._types.find_kind(right)} == {Kind.BLOB, Kind.TEXT}
             first, second = (
-                make_bytes(_qualify(one)) if is_mixed and self._types.find(one) == TEXT else _qualify(one)
+                make_bytes(_qualify(one)) if is_mixed and self._types.find_kind(one) == Kind.TEXT else _qualify(one)
                 for one in (left, right)
             )
             conditions.append({"class": "COMPARISON", "type": "COMPARE_EQUAL", "left": first, "right": second})

@@ -11,11 +11,11 @@ from typing import Final
 
 from store.model.fields import AttributeType
 
+from ...analysis.types import Kind, get_cast_target
 from ...binding.bindings import Column
 from ...binding.parameter_types import BY_DUCKDB_TYPE, DECIMAL_SAMPLE, SAMPLE_VALUES, ParameterType, get_quantified
 from ...syntax.expressions import is_constant
 from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
-from ..binary_types import TEXT, get_cast_target
 from .expression_types import INTEGER
 from .rule_actions import COMPARISONS
 from .rules import BOTH, Call, Rule, RuleIndex, index_rules
@@ -121,7 +121,7 @@ def _assume_positions(call: Call) -> None:
 
 def _assume_bytes(call: Call) -> None:
     """Make a parameter that is joined to bytes a `bytea`. In `(_key || $1)::text` it is text, as clients expect."""
-    casts = [node for node in walk(call.draft.tree) if get_cast_target(node) == TEXT]
+    casts = [node for node in walk(call.draft.tree) if get_cast_target(node) == Kind.TEXT]
     if not any(node is call.node for node in walk(casts)):
         _assume(call, SAMPLE_VALUES[ParameterType.BINARY])
 
