@@ -4,14 +4,16 @@ An attribute keeps that result, because released programs may rely on it, and ge
 it is an error.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from store.errors import InvalidQueryError
 from store.inspection.warning_codes import WarningCode
 from store.model.schema import AttributeType
 
-from ..binding.bindings import Binding, Column
-from ..syntax.constant_times import get_arguments
+from ..analysis.lineage import Value, list_operands
+from ..analysis.types import TypeFinder
+from ..binding.bindings import Binding
 from ..syntax.quoting import quote_name
 from ..syntax.syntax_tree import Json, get_nodes, get_text
 from .draft import Draft, Purpose
@@ -28,11 +30,13 @@ def check_subscripts(draft: Draft) -> bool:
     Rejected:
         SELECT labels[1] FROM events
     """
-    operands = filter(None, (_find_list_operand(one, draft.binding) for one in draft.binding.expressions))
-    columns = {(one.table, one.stored): None for operand in operands for one in operand.list_origins() if one.stored}
-    for table, (name, stored, kind) in columns:
-        if kind is not AttributeType.JSON:
-            continue
+    if not any(AttributeType.JSON in schema.attributes.values() for schema in draft.schemas.values() if schema):
+        return False
+    types = TypeFinder(draft.binding, draft.inputs)
+    operands = [operand for node in draft.binding.expressions for operand in _find_list_operand(node, draft.binding)]
+    origins = [origin for operand in operands for origin in types.find(operand).json_columns]
+    columns = {(origin.table, origin.stored): None for origin in origins if origin.stored}
+    for table, (name, stored, _) in columns:
         topic = draft.statement.tables[table]
         cause = f"{name} of topic {topic!r} is JSON text, so a subscript, IN or len() applies to its characters"
         message = (
@@ -45,9 +49,10 @@ def check_subscripts(draft: Draft) -> bool:
     return False
 
 
-def _find_list_operand(expression: Json, binding: Binding) -> Column | None:
+def _find_list_operand(expression: Json, binding: Binding) -> Sequence[Value]:
+    """Return the operand that an expression uses as a list or an object, if it has one."""
     if expression.get("type") in {"ARRAY_EXTRACT", "ARRAY_SLICE"}:
-        return binding.resolve(get_nodes(expression, "children")[0])
+        return get_nodes(expression, "children")[:1]
     if get_text(expression, "function_name").lower() not in _LIST_FUNCTIONS:
-        return None
-    return binding.receivers.get(id(expression)) or next(map(binding.resolve, get_arguments(expression)), None)
+        return []
+    return list_operands(expression, binding)[:1]
