@@ -7,15 +7,13 @@ single region, `max(x) - min(x)` is 0 for any single event, `last(x)` hides its 
 from collections.abc import Collection
 from typing import Final
 
+from ...sql.analysis.functions import Trait, select_names
 from ...sql.binding.bindings import Binding
 from ...sql.syntax.constant_times import get_arguments
 from ...sql.syntax.expressions import get_function, is_aggregate, is_constant
 from ...sql.syntax.syntax_tree import Json, get_nodes, to_canonical_json, walk
 
-_MERGEABLE: Final = frozenset({
-    "bit_and", "bit_or", "bit_xor", "bool_and", "bool_or", "count", "count_if", "count_star", "countif", "fsum",
-    "kahan_sum", "max", "min", "sum", "sumkahan",
-})  # fmt: skip
+_MERGEABLE: Final = select_names(Trait.MERGEABLE)
 _MEANS: Final = frozenset(("avg", "favg", "mean"))
 _ARITHMETIC: Final = frozenset(("+", "-", "*", "/"))
 

@@ -13,6 +13,7 @@ from decimal import Decimal
 from enum import StrEnum
 from typing import Final
 
+from ..analysis.functions import Trait, select_names
 from ..engine.parser import SqlParser
 from ..engine.process import SqlConnection
 from ..syntax.expressions import NULL, make_call, make_cast, make_string, replace_node
@@ -84,7 +85,7 @@ CANDIDATES: Final = (
 """DOUBLE precedes INTEGER, because JDBC drops the fraction of a value that is bound to an integer parameter."""
 INTEGER_OPERATORS: Final = frozenset(("//", "%"))
 """Operators that accept a DOUBLE too, but whose ambiguous operands are meant to be integers."""
-CHOOSING_FUNCTIONS: Final = frozenset(("greatest", "least"))
+CHOOSING_FUNCTIONS: Final = select_names(Trait.ORDERS_ALL)
 PLANS_MAX: Final = 256
 PLANNED_CHARACTERS_MAX: Final = 1 << 22
 """The limits on the plans that are tried for one statement. Parameters without a type by then are text.

@@ -14,17 +14,15 @@ from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from store.model.identifiers import unquote_name
 
+from ..analysis.functions import Flow, Trait, select_names
 from ..syntax.lexer import SqlToken, tokenize
 from ..syntax.syntax_tree import fold_name
 from .table_names import LATEST_SUFFIX
 
 CACHED_TEMPLATES: Final = 1_024
-PICKING_AGGREGATES: Final = frozenset({
-    "any_value", "arbitrary", "arg_max", "arg_max_null", "arg_min", "arg_min_null", "argmax", "argmin", "first",
-    "last", "max", "max_by", "min", "min_by", "mode", "quantile_disc",
-})  # fmt: skip
-"""The aggregates that return a value of their first argument."""
-_FIRST_ARGUMENT_FUNCTIONS: Final = PICKING_AGGREGATES | {"avg", "median", "nullif", "quantile", "quantile_cont"}
+PICKING_AGGREGATES: Final = select_names(Trait.AGGREGATE, Flow.RETURNS) - {"median"}
+"""The aggregates that return a value of their first argument. The median of dates is a timestamp."""
+_FIRST_ARGUMENT_FUNCTIONS: Final = PICKING_AGGREGATES | {"avg", "median", "nullif", "quantile_cont"}
 _ANY_ARGUMENT_FUNCTIONS: Final = frozenset({
     "cast", "coalesce", "date_add", "date_bin", "date_trunc", "datetrunc", "greatest", "ifnull", "least", "list_value",
     "time_bucket", "try_cast", "unnest",

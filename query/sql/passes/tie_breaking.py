@@ -14,8 +14,8 @@ from copy import deepcopy
 from itertools import islice
 from typing import Final
 
+from ..analysis.functions import Trait, select_names
 from ..binding.bindings import Column, Join, Relation, Source
-from ..pushdown.measures import BY_TIME_FUNCTIONS
 from ..pushdown.plans import EVENT_ORDER, TIME
 from ..pushdown.rules import find_repeated_nodes
 from ..syntax.constant_times import StatementInputs, get_arguments, read_text
@@ -39,7 +39,7 @@ from .draft import Draft
 from .hidden_columns import find_stars, hide_columns, nest_source
 from .modifier_nesting import is_sorted_by_result, make_subquery, nest_query, select_all
 
-_BY_ARGUMENT: Final = frozenset((*BY_TIME_FUNCTIONS, "arg_min_nulls_last", "arg_max_nulls_last"))
+_BY_ARGUMENT: Final = select_names(Trait.ORDERS_SECOND)
 """The aggregates that choose rows by their second argument."""
 _ARBITRARY: Final = frozenset(("any_value", "arbitrary"))
 _ORDER_SENSITIVE: Final = _BY_ARGUMENT | _ARBITRARY | {
@@ -53,7 +53,7 @@ _EXACT_TYPES: Final = frozenset((
     "datetime", "timestamp", "timestamp with time zone", "timestamp_ms", "timestamp_ns", "timestamp_us", "timestamptz",
     "timestamptz_ns", "text", "varchar",
 ))  # fmt: skip
-_UNNESTING: Final = frozenset(("generate_subscripts", "regexp_split_to_table", "unlist", "unnest"))
+_UNNESTING: Final = select_names(Trait.UNNESTS)
 _SERIES: Final = frozenset(("generate_series", "range", "unnest"))
 """The table functions with one column, which has the function's name."""
 _DEFAULT_FRAME: Final[Json] = {"start": "UNBOUNDED_PRECEDING", "end": "CURRENT_ROW_RANGE"}

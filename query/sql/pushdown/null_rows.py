@@ -7,6 +7,7 @@ A statement that filters, groups or shows the row by a column that marks it has 
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple, cast
 
+from ..analysis.functions import Trait, select_names
 from ..binding.bindings import Binding, Column, Join, Relation, Source
 from ..syntax.constant_times import get_arguments
 from ..syntax.expressions import (
@@ -23,25 +24,9 @@ from .filters import iter_conjuncts
 
 VISITS_MAX: Final = 1_000
 """The number of sources through which a row is followed."""
-_STRICT_FUNCTIONS: Final = frozenset({
-    "!~~", "!~~*", "%", "*", "**", "+", "-", "->>", "/", "//", "^", "^@", "abs", "age", "btrim", "ceil", "ceiling",
-    "char_length", "contains", "date_diff", "date_part", "date_trunc", "datediff", "day", "dayofweek", "ends_with",
-    "epoch", "epoch_ms", "epoch_us", "exp", "floor", "hour", "json_extract", "json_extract_string", "left", "len",
-    "length", "ln", "log", "lower", "ltrim", "md5", "minute", "mod", "month", "octet_length", "pow", "power", "quarter",
-    "regexp_extract", "regexp_full_match", "regexp_matches", "regexp_replace", "replace", "right", "round", "rtrim",
-    "sign", "split_part", "sqrt", "starts_with", "strftime", "strlen", "strptime", "substr", "substring", "time_bucket",
-    "timezone", "to_char", "to_timestamp", "trim", "trunc", "upper", "week", "year", "~~", "~~*",
-})  # fmt: skip
-"""Functions that return null if any argument is null."""
-_NULL_IGNORING_AGGREGATES: Final = frozenset({
-    "any_value", "approx_count_distinct", "approx_quantile", "arg_max", "arg_min", "argmax", "argmin", "avg", "bit_and",
-    "bit_or", "bit_xor", "bool_and", "bool_or", "corr", "count", "count_if", "countif", "covar_pop", "covar_samp",
-    "favg", "fsum", "geomean", "group_concat", "histogram", "kurtosis", "listagg", "mad", "max", "max_by", "mean",
-    "median", "min", "min_by", "mode", "product", "quantile", "quantile_cont", "quantile_disc", "regr_intercept",
-    "regr_r2", "regr_slope", "skewness", "stddev", "stddev_pop", "stddev_samp", "string_agg", "sum", "var_pop",
-    "var_samp", "variance",
-})  # fmt: skip
-_UNNESTING: Final = frozenset(("unlist", "unnest"))
+_STRICT_FUNCTIONS: Final = select_names(Trait.STRICT)
+_NULL_IGNORING_AGGREGATES: Final = select_names(Trait.SKIPS_NULLS)
+_UNNESTING: Final = select_names(Trait.UNNESTS)
 _NULL_SAFE_COMPARISONS: Final = frozenset(("COMPARE_DISTINCT_FROM", "COMPARE_NOT_DISTINCT_FROM"))
 _STRICT_IN_FIRST_CHILD: Final = frozenset(("ARRAY_EXTRACT", "COMPARE_IN", "COMPARE_NOT_IN", "OPERATOR_NOT"))
 _REJECTED_SIDES: Final = {"INNER": (0, 1), "SEMI": (0, 1), "LEFT": (1,), "ANTI": (1,), "RIGHT": (0,)}

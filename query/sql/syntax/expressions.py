@@ -3,32 +3,14 @@
 from collections.abc import Callable, Iterator
 from typing import Final, cast
 
+from ..analysis.functions import Trait, select_names
 from .constant_times import get_arguments
 from .syntax_tree import Json, fold_name, get_node, get_nodes, get_path, get_text, set_path, walk
 
-AGGREGATE_FUNCTIONS: Final = frozenset({
-    "any_value", "approx_count_distinct", "approx_quantile", "approx_top_k", "arbitrary", "arg_max", "arg_max_null",
-    "arg_max_nulls_last", "arg_min", "arg_min_null", "arg_min_nulls_last", "argmax", "argmin", "array_agg", "avg",
-    "bit_and", "bit_or", "bit_xor", "bitstring_agg", "bool_and", "bool_or", "combine_aggr", "corr", "count", "count_if",
-    "count_star", "countif", "covar_pop", "covar_samp", "decimal_average", "entropy", "favg", "first", "fsum",
-    "geomean", "geometric_mean", "group_concat", "histogram", "histogram_exact", "json_group_array",
-    "json_group_object", "json_group_structure", "kahan_sum", "kurtosis", "kurtosis_pop", "last", "list", "listagg",
-    "lttb", "mad", "max", "max_by", "mean", "median", "min", "min_by", "mode", "product", "quantile", "quantile_cont",
-    "quantile_disc", "regr_avgx", "regr_avgy", "regr_count", "regr_intercept", "regr_r2", "regr_slope", "regr_sxx",
-    "regr_sxy", "regr_syy", "reservoir_quantile", "sem", "skewness", "stddev", "stddev_pop", "stddev_samp",
-    "string_agg", "sum", "sum_no_overflow", "sumkahan", "var_pop", "var_samp", "variance", "variant_group_array",
-    "variant_group_object", "wavg", "weighted_avg",
-})  # fmt: skip
-"""DuckDB's aggregate functions and the macros that call one. A test compares this list with DuckDB's catalog."""
-PER_ROW_FUNCTIONS: Final = frozenset({
-    "error", "gen_random_uuid", "generate_subscripts", "random", "regexp_split_to_table", "unlist", "unnest", "uuid",
-    "uuidv4", "uuidv7", "vector_type",
-})  # fmt: skip
-"""Functions that must see every row, because they are volatile or change the number of rows."""
-NAMING_FUNCTIONS: Final = frozenset(("alias", "struct_insert", "struct_pack", "struct_update", "union_value"))
-"""Functions whose result contains the text of each argument that has no name."""
-CHOOSING_FUNCTIONS: Final = frozenset(("greatest", "least", "ifnull", "nullif"))
-"""Functions that return one of their arguments."""
+AGGREGATE_FUNCTIONS: Final = select_names(Trait.AGGREGATE)
+PER_ROW_FUNCTIONS: Final = select_names(Trait.PER_ROW)
+NAMING_FUNCTIONS: Final = select_names(Trait.NAMES_ARGUMENTS)
+CHOOSING_FUNCTIONS: Final = select_names(Trait.UNIFIES)
 NULL: Final[Json] = {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "NULL_LITERAL"}}
 NON_CONSTANT_CLASSES: Final = frozenset(("COLUMN_REF", "LAMBDA", "POSITIONAL_REFERENCE", "STAR", "SUBQUERY", "WINDOW"))
 
