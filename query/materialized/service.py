@@ -187,18 +187,20 @@ class MaterializedViews:
     ) -> tuple[BuiltView, FieldDeclarations]:
         """Check a statement, and change nothing."""
         from .definition.declarations import FieldDeclarations
-        from .definition.definitions import build_definition  # imports Arrow
+        from .definition.definitions import Inheritance, build_definition  # imports Arrow
         from .definition.replacements import check_windows
+        from .definition.whole_values import find_widened_columns
 
         delay_ms = _parse_delay_ms(statement.settings.get(DELAY, str(before.delay_ms if before else 0)))
         has_format_10 = await self._node.topic_admin.supports_format_10()
         waits = before.waits_for_mirrors if before else None
         if LOOKUP_WAIT in statement.settings:
             waits = _parse_lookup_wait(statement.settings[LOOKUP_WAIT], has_format_10=has_format_10)
+        inheritance = Inheritance(find_widened_columns(self._node, before))
         with reject_deep_statements():
             await (fields := FieldDeclarations(self._node, requester)).plan(self._sql, name, statement.query, dialect)
             sql = self._sql.with_catalog(fields.preview)
-            built = await build_definition(fields.preview, sql, statement.query, requester, dialect)
+            built = await build_definition(fields.preview, sql, statement.query, requester, dialect, inheritance)
         definition = replace(
             built.definition, delay_ms=delay_ms, waits_for_mirrors=waits, has_first_query=has_format_10
         )

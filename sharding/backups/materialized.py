@@ -1,6 +1,7 @@
 """Converts between a materialized view and its form in a backup. Pure.
 
-A backup has no owner, template or pins. Only OR REPLACE supplies them, so nothing that a restore sends is ever run.
+A backup has no owner, template or pins. Only OR REPLACE supplies them, so nothing that a restore sends is ever run. Of
+the template, it keeps only the note of the widened inputs, which OR REPLACE cannot derive from the text.
 """
 
 from collections.abc import Mapping
@@ -12,6 +13,7 @@ from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
 from ..api.backups import RESTORED_NAMES_MAX, SavedView
 from ..api.materialized import PAST_POSITIONS_MAX, RANGES_MAX, Lookup, Tally, ViewDefinition, ViewPosition
+from ..api.widened_inputs import extract_note
 from ..errors import InvalidRequestError
 
 RESTORED: Final = (
@@ -32,7 +34,7 @@ def save_view(
             sources.extend(sorted({upstream.source, *upstream.former_sources}.difference(sources)))
     saved = SavedView(
         text=own.text,
-        query=replace(own.query, template=""),
+        query=replace(own.query, template=extract_note(own.query.template)),
         source=own.source,
         other_sources=tuple(sources[1:]),
         indirect_sources=own.indirect_sources,
@@ -61,7 +63,7 @@ def restore_definition(saved: SavedView, source_id: bytes, owner: str) -> ViewDe
         raise InvalidRequestError("The saved materialized view is too large, or has an invalid window or position.")
     return ViewDefinition(
         text=saved.text,
-        query=replace(saved.query, template=""),
+        query=replace(saved.query, template=extract_note(saved.query.template)),
         source=saved.source,
         source_id=source_id,
         pins={},
@@ -93,7 +95,7 @@ def _is_valid(saved: SavedView) -> bool:
     past_ends = [past.end_ms for past in position.past_positions]
     times += past_ends
     texts = saved.text, saved.source, *saved.other_sources, *saved.indirect_sources, query.time_column, *query.columns
-    texts += (grid.zone, repr(ranges), *saved.lookups, *saved.lookup_sources)
+    texts += (extract_note(query.template), grid.zone, repr(ranges), *saved.lookups, *saved.lookup_sources)
     return (
         all(0 <= one < 1 << 62 for one in counts)
         and all(TIMESTAMP_MS_MIN <= one <= TIMESTAMP_MS_MAX for one in times)

@@ -416,6 +416,11 @@ class LocalTopics:
     def list_mirror_warnings(self, name: str, span: TimeRange, complete_before_ms: int | None) -> list[TopicWarning]:
         return list_mirror_warnings(self._node.catalog, name, span, complete_before_ms, self._node.now_ms())
 
+    def get_view_template(self, name: str) -> str:
+        """Return the stored SQL of a materialized view, or an empty text for another topic."""
+        topic = self._node.catalog.find_topic(name)
+        return "" if topic is None or topic.materialized is None else topic.materialized.query.template
+
     def has_backlog(self, topic: StreamTopic) -> bool:
         return topic.is_mirror and topic.topic_id in self._node.catalog.backlog_ms
 

@@ -5,9 +5,11 @@ from msgspec.structs import astuple, replace
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 from store.model.events import TIMESTAMP_MS_MAX, TimeRange
+from store.model.identifiers import quote_name
 from store.model.timestamps import format_timestamp_ms
 
 from ..api.materialized import Tally, ViewPosition
+from ..api.widened_inputs import parse_note
 
 
 def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:
@@ -40,7 +42,10 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
             WarningCode.VIEW_FAULTY_INPUT,
             position.mistyped,
             "may have wrong rows, because its query warned of dropped or misread values, or of a faulty lookup table",
-            "Run its query for that time to see the cause. After you have corrected that, drop and create it.",
+            (
+                "Run its query for that time to see the cause, unless a widened input has changed its results."
+                " After you have corrected that, drop and create it."
+            ),
         ),
         (
             WarningCode.VIEW_NON_FINITE,
@@ -74,6 +79,29 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
         )
         for code, tally, cause, advice in faults
         if max(tally.first_ms, span.first_ms) < min(tally.end_ms, span.end_ms)
+    ]
+
+
+def list_widening_warnings(name: str, template: str, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:
+    """Warn of the rows for which a widened input gives whole values other results, and name the casts.
+
+    Steps add those rows to `mistyped`, whose warning outlasts the template.
+    """
+    columns = parse_note(template).uncorrected
+    first_ms = min(position.mistyped.first_ms, position.complete_before_ms)
+    if not columns or span.end_ms <= max(span.first_ms, first_ms):
+        return []
+    names = [quote_name(column) for column in columns]
+    longs, doubles = (" and ".join(f"CAST({name} AS {kind})" for name in names) for kind in ("BIGINT", "DOUBLE"))
+    return [
+        _make_warning(
+            name,
+            WarningCode.VIEW_WIDENED_INPUT,
+            f"gives whole values other results, such as '27.0' for '27', since {' and '.join(names)} became a double",
+            "Run CREATE OR REPLACE MATERIALIZED VIEW, and change the expressions that divide such a value with // or"
+            f" make text, JSON or a hash of it. Write {longs} for the former results, which rounds a fraction, or"
+            f" {doubles} to accept the new ones.",
+        )
     ]
 
 

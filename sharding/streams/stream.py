@@ -66,7 +66,7 @@ from .deleted_times import find_deleted_times
 from .hidden_writes import list_transaction_warnings
 from .live_indexer import LiveIndexer
 from .local_topics import LocalTopic, LocalTopics
-from .materialized_warnings import list_view_warnings
+from .materialized_warnings import list_view_warnings, list_widening_warnings
 from .missing_schemas import MissingSchemas
 from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps, select_overlapping
 from .runs.merger import RunMerger
@@ -359,7 +359,11 @@ class TopicStream:
     def list_view_warnings(self, span: TimeRange) -> list[TopicWarning]:
         """Return the warnings of a materialized view, whose own records always fit its schema."""
         position = self._find_view_position()
-        return [] if position is None else list_view_warnings(self.topic.name, position, span)
+        if position is None:
+            return []
+        name = self.topic.name
+        widened = list_widening_warnings(name, self._topics.get_view_template(name), position, span)
+        return widened + list_view_warnings(name, position, span)
 
     def _find_view_position(self) -> ViewPosition | None:
         chain = self._topics.find_local_chains(self._local.topic).get(0)

@@ -292,8 +292,15 @@ class WarningCode(Enum):
     VIEW_FAULTY_INPUT = Explanation(
         Area.VIEWS,
         "mistyped",
-        "When the view computed these rows, its own query had a warning that affects the result.",
+        "When the view computed these rows, its own query had a warning that affects the result, or it had the"
+        " warning `view_widened_input`.",
         "Run its query for that time to see the cause. After you have corrected that, drop and create the view.",
+    )
+    VIEW_WIDENED_INPUT = Explanation(
+        Area.VIEWS,
+        "mistyped",
+        "An input has widened from `long` to `double`, and the view now makes other text of its whole values.",
+        "Replace the view with the cast that the warning names.",
     )
     VIEW_NON_FINITE = Explanation(
         Area.VIEWS,

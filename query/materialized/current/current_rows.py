@@ -18,7 +18,12 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
 from sharding.services.lookup_states import LookupState, read_lookup_state
 from sharding.services.stream_access import open_stream
-from sharding.streams.materialized_warnings import list_view_warnings, warn_of_far_events, warn_of_lagging_table
+from sharding.streams.materialized_warnings import (
+    list_view_warnings,
+    list_widening_warnings,
+    warn_of_far_events,
+    warn_of_lagging_table,
+)
 from store.errors import InvalidQueryError, SourceChangedError
 from store.index.selected_source import RangeSelection
 from store.index.time_index import OFFSET_MAX, IndexSnapshot
@@ -293,7 +298,9 @@ class _Computation:
         return [build_index(rows, self._schema)], replace(position, non_finite=non_finite)
 
     def _list_warnings(self, position: ViewPosition) -> list[TopicWarning]:
-        found = [*list_view_warnings(self._view.name, position, self._span), *self._warnings]
+        name = self._view.name
+        found = list_widening_warnings(name, self._query.template, position, self._span)
+        found += [*list_view_warnings(name, position, self._span), *self._warnings]
         by_message = {warning.message: warning for warning in found if _concerns_reader(warning)}
         return [*by_message.values()]
 

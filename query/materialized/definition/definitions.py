@@ -3,7 +3,6 @@
 import re
 from collections.abc import Collection
 from datetime import UTC
-from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -12,6 +11,7 @@ from sharding.access.interfaces import ANONYMOUS, Requester
 from sharding.api.materialized import ZONE_MIN_FORMAT, ZONE_PREFIX, QueryKind, ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
+from sharding.api.widened_inputs import format_note
 from sharding.topics.configs import is_compacted
 from store.errors import InvalidQueryError, InvalidSchemaError
 from store.inspection.fix_commands import topics_command
@@ -22,17 +22,20 @@ from store.model.schema import Schema
 from ...sql.binding.postgres.dialect import DIALECT, PostgresDialect
 from ...sql.binding.table_names import TableResolver
 from ...sql.binding.view_columns import find_date_columns
+from ...sql.passes.draft import Draft
+from ...sql.pushdown.constants import Constants
 from ...sql.service import SqlService
 from ...sql.stages.analysis import AnalyzedStatement
 from ..errors import UnsupportedQueryError
 from ..rows import declare_attributes, list_zoneless
 from ..step_sql import PATTERN_TABLE, fill_placeholders, format_range_query
 from ..steps.lookups import define_lookup
-from .analyzer import check_form, rewrite_query
+from .analyzer import RewrittenQuery, check_form, rewrite_query
 from .pattern_rules import check_pattern
 from .pins import pin_names
 from .statements import DIALECT_COMMENT
 from .text_numbers import find_text_numbers
+from .whole_values import Corrections, WidenedColumns, add_pattern_texts, describe_inputs, keep_whole_values
 from .windows import SourceWindow
 
 _ONLY_DECLARED: Final = "A materialized view needs an attribute for each field."
@@ -44,6 +47,13 @@ class BuiltView(NamedTuple):
     definition: ViewDefinition
     schema: Schema
     text_numbers: list[str]
+
+
+class Inheritance(NamedTuple):
+    """The meaning that a query takes over from the definition that it replaces."""
+
+    widened: WidenedColumns
+    keeps_escapes: bool = False
 
 
 def choose_dialect(text: str, session: PostgresDialect | None) -> PostgresDialect | None:
@@ -63,8 +73,7 @@ async def build_definition(
     text: str,
     requester: Requester | None,
     dialect: PostgresDialect | None,
-    *,
-    keeps_escapes: bool = False,
+    inheritance: Inheritance,
 ) -> BuiltView:
     """Return a definition without a delay, and its attributes. Raises: InvalidQueryError, ForbiddenError."""
     if (dialect := choose_dialect(text, dialect)) and dialect.is_postgresql and not DIALECT_COMMENT.match(text):
@@ -83,9 +92,8 @@ async def build_definition(
         gaps = [one for name, own in (window.gaps or {}).items() if name.lower() in used for one in own]
         longer = tuple((first_ms, end_ms + pattern.within_ms) for first_ms, end_ms in gaps)
         window = window._replace(gaps={"_ts": longer} if longer else {})
-    change = partial(rewrite_query, source.name, clause, window=window)
-    (query, names, json_columns, lookups), template = await sql.define(
-        analyzed, change, requester, keeps_escapes=keeps_escapes
+    (query, names, json_columns, lookups), template = await _build_template(
+        sql, analyzed, requester, source, window, inheritance
     )
     if query.grid.needs_format_9 and not await node.topic_admin.supports_format_9():
         raise InvalidQueryError(
@@ -134,6 +142,29 @@ async def build_definition(
         times = [name for name in dates if schema.members.get(name) is AttributeType.TIMESTAMP_US]
         definition = replace(definition, date_columns=tuple(times))
     return BuiltView(definition, schema, find_text_numbers(node.topics, analyzed, source, schema))
+
+
+async def _build_template(
+    sql: SqlService,
+    analyzed: AnalyzedStatement,
+    requester: Requester | None,
+    source: Topic,
+    window: SourceWindow,
+    inheritance: Inheritance,
+) -> tuple[RewrittenQuery, str]:
+    clause = next(iter(analyzed.clauses.values()), None)
+    widened = inheritance.widened
+
+    def change(draft: Draft, constants: Constants) -> tuple[Corrections, RewrittenQuery]:
+        corrections = keep_whole_values(draft, widened)
+        return corrections, rewrite_query(source.name, clause, draft, constants, window=window)
+
+    (corrections, rewritten), text = await sql.define(
+        analyzed, change, requester, keeps_escapes=inheritance.keeps_escapes
+    )
+    if clause is not None:
+        corrections = add_pattern_texts(corrections, clause, source, widened)
+    return rewritten, format_note(describe_inputs(widened, corrections)) + text
 
 
 async def _check_lookups(node: NodeApi, analyzed: AnalyzedStatement, source: Topic) -> None:

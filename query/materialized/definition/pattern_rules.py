@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from store.errors import InvalidQueryError
+from store.model.fields import AttributeType
 from store.model.schema import Schema
 
 from ...patterns.match_recognize_planner import parse_within_ms
@@ -14,9 +15,11 @@ from ...patterns.row_patterns import BranchStep, RowPattern, RowStep, compile_ro
 from ...patterns.syntax_tree import (
     Attribute,
     ExpressionTree,
+    FunctionCall,
     MatchAggregate,
     PreviousAttribute,
     get_operands,
+    iter_subtrees,
     list_attributes,
 )
 from ...sql.syntax.lexer import tokenize
@@ -30,11 +33,15 @@ _CEP: Final = "or use a pattern in a cep app (docs/cep/patterns.md)."
 
 
 class CheckedPattern(NamedTuple):
-    """`text` is the clause with its input, and `attributes` are those that it reads."""
+    """`text` is the clause with its input, and `attributes` are those that it reads.
+
+    `spelled` has the expressions that it converts to text.
+    """
 
     text: str
     within_ms: int
     attributes: list[str]
+    spelled: list[ExpressionTree]
 
 
 def check_pattern(clause: MatchClause, source: str, schema: Schema | None) -> CheckedPattern:
@@ -66,7 +73,15 @@ def check_pattern(clause: MatchClause, source: str, schema: Schema | None) -> Ch
         *measures.values(),
         *([parse_condition(clause.where, columns)] if clause.where else []),
     ]
-    return CheckedPattern(_format_clause(clause, source), within_ms, [*clause.by, *list_attributes(trees)])
+    calls = [part for tree in trees for part in iter_subtrees(tree) if isinstance(part, FunctionCall)]
+    spelled = [call.operands[0] for call in calls if call.function == "cast" and call.kind is AttributeType.STRING]
+    return CheckedPattern(_format_clause(clause, source), within_ms, [*clause.by, *list_attributes(trees)], spelled)
+
+
+def list_changed_texts(before: CheckedPattern, after: CheckedPattern) -> list[str]:
+    """Return the attributes behind the texts that a clause makes from other types after a change of the schema."""
+    pairs = zip(before.spelled, after.spelled, strict=True)
+    return list_attributes(new for old, new in pairs if old.kind is not new.kind)
 
 
 def format_as_select(clause: MatchClause, source: str) -> str:

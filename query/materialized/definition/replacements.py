@@ -37,9 +37,10 @@ from ...sql.syntax.syntax_tree import fold_name
 from ..range_sets import intersect_ranges, merge_ranges, subtract_ranges
 from ..steps.lookups import carry_floors
 from ..time_grids import compute_longest_ms, consists_of, is_same_grid
-from .definitions import BuiltView, build_definition, restore_dialect
+from .definitions import BuiltView, Inheritance, build_definition, restore_dialect
 from .dependents import describe_blocked
 from .pins import list_pins, pin_names
+from .whole_values import find_widened_columns
 
 FORMER_SOURCES_MAX: Final = 256
 _LOSSES: Final = {
@@ -207,11 +208,12 @@ async def _rebuild_definition(
     node: NodeApi, sql: SqlService, view: Topic, before: ViewDefinition, requester: Requester | None
 ) -> bool:
     """Replace a view by its own text, with the same owner. Return False if that text now means other topics."""
-    build = partial(build_definition, node, sql, before.text, requester)
-    built = await build(restore_dialect(before))
+    build = partial(build_definition, node, sql, before.text, requester, restore_dialect(before))
+    widened = find_widened_columns(node, before)
+    built = await build(Inheritance(widened))
     if has_conversion(built.definition.query.template) and not has_conversion(before.query.template):
         # A view of release 0.3 keeps its cast of keys until the user replaces it (docs/decisions/0137).
-        built = await build(restore_dialect(before), keeps_escapes=True)
+        built = await build(Inheritance(widened, keeps_escapes=True))
     after = built.definition
     if after.topics != before.topics:
         return False

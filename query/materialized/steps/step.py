@@ -15,6 +15,7 @@ from sharding.access.interfaces import Operation, ResourceType
 from sharding.api.materialized import ViewPosition
 from sharding.api.streams import StreamApi
 from sharding.api.topics import Topic
+from sharding.api.widened_inputs import parse_note
 from sharding.services.lookup_states import awaits_mirror, read_lookup_state
 from sharding.topics.configs import get_int_config
 from store.model.events import TIMESTAMP_MS_MAX, TimeRange
@@ -96,7 +97,7 @@ class Step:
         last_inputs = await read_inputs(self._context.node, self._view.name, self._definition)
 
         position = await self._extend_incomplete(before, progress.position)
-        if source.lookups.is_faulty:
+        if source.lookups.is_faulty or parse_note(self._query.template).uncorrected:
             position = _mark_doubtful(position, before, backlog.stragglers)
         is_due = has_more_work(before, position, backlog)
         position = positions.update_catching_up(position, source, has_more_work=is_due, is_held=self.is_held)
@@ -295,7 +296,7 @@ class Step:
 
 
 def _mark_doubtful(position: ViewPosition, before: ViewPosition, stragglers: Stragglers) -> ViewPosition:
-    """Mark the rows of a step that has joined a table whose mirror has stopped."""
+    """Mark the rows of a step whose table's mirror has stopped, or whose results a widening has changed."""
     passed = TimeRange(first_ms=max(before.complete_before_ms, FIRST_MS), end_ms=position.complete_before_ms)
     spans = [span for span in (passed, *stragglers.spans) if not span.is_empty]
     return positions.add_faults(position, [QueryFaults(span, mistyped_count=0) for span in spans])

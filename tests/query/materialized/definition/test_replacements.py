@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
+from query.materialized.definition import replacements
 from query.materialized.steps.runner import PATIENCE_S, ViewRunner
 from sharding.api.materialized import CHANGING
 from sharding.errors import TimedOutError
@@ -221,4 +222,20 @@ async def test_a_change_of_columns_counts_as_blocked_only_if_it_does_not_finish(
             assert ("is blocked" in caplog.text) == (await one.position()).is_blocked == is_blocked
             listed = await one.query("SELECT state, error FROM information_schema.materialized_views")
             assert listed == [("blocked", CHANGING) if is_blocked else ("running", None)]
+        task.cancel()
+
+
+async def test_a_view_whose_source_has_widened_counts_as_blocked_only_if_no_replacement_follows(tmp_path, monkeypatch):
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS)
+        await one.define("SELECT _ts, n FROM v", "w")
+        monkeypatch.setattr(replacements, "widen_dependents", AsyncMock(return_value=[]))
+        await one.define(SUMS.replace("sum(n)", "sum(n)::DOUBLE"))
+        runner = ViewRunner(one.make_context("w"), one.node.topics.get("w").topic_id, "w", one.node.now_ms)
+        task = asyncio.create_task(runner.run())
+        for state in ("running", "blocked"):
+            await asyncio.sleep(0.9 * PATIENCE_S)
+            assert await one.query("SELECT state FROM information_schema.materialized_views WHERE name = 'w'") == [
+                (state,)
+            ]
         task.cancel()
