@@ -8,9 +8,9 @@ one.
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -19,7 +19,7 @@ from ..syntax.constant_times import StatementInputs, read_text
 from ..syntax.cte_scopes import table_references
 from ..syntax.expressions import make_cast, make_string
 from ..syntax.lexer import iter_tokens
-from ..syntax.syntax_tree import Json, get_node, get_nodes, get_path, get_strings, get_text, walk
+from ..syntax.syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 from .current_tables import CURRENT_SUFFIX
 from .materialized_listing import MATERIALIZED_VIEWS
 from .postgres.catalog_rewriting import rewrite_catalog_uses
@@ -41,8 +41,6 @@ FORBIDDEN_FUNCTIONS: Final = frozenset({
 QUERY_NODES: Final = frozenset(("SELECT_NODE", "SET_OPERATION_NODE", "RECURSIVE_CTE_NODE"))
 """The allowed query node types. They are checked because a CTE can also be COPY, INSERT, UPDATE or DELETE."""
 LISTINGS: Final = frozenset(("information_schema.tables", "information_schema.columns", MATERIALIZED_VIEWS))
-ALL_COLUMNS_SYNTAX: Final = frozenset(("STAR", "POSITIONAL_REFERENCE", "NATURAL", "SHOW_REF", "PIVOT"))
-"""Syntax that refers to the columns of a table without naming them."""
 PARTS_MAX: Final = 3
 """The maximum number of parts in a table name: catalog, schema and table."""
 _VIEW_STATEMENT: Final = re.compile(r"\b(create|replace|drop|alter|refresh)\s+materialized\s+view\b", re.IGNORECASE)
@@ -90,13 +88,18 @@ class Statement:
     """The topic or listing behind each table name in the tree."""
     explain_prefix: str
     """The statement's `EXPLAIN ` or `EXPLAIN ANALYZE ` prefix, or an empty string."""
-    columns: frozenset[str] | None
-    """The lower-case names of all columns that the statement may use, or None if it may use every column."""
     latest: AbstractSet[str] = frozenset()
     """The names in `tables` that stand for only the last record of each key of their topic."""
     is_postgresql: bool = False
     current: AbstractSet[str] = frozenset()
     """The names in `tables` that stand for the current rows of a materialized view."""
+    columns: frozenset[str] | None = None
+    """The lower-case names of all columns that the statement may use, or None if it may use all of some table.
+
+    `analysis/used_columns.py` finds them once the names are bound.
+    """
+    table_columns: Mapping[str, frozenset[str] | None] = field(default_factory=dict[str, frozenset[str] | None])
+    """The same for each name in `tables`. Of a table that is missing here, the statement may use all columns."""
 
 
 def is_description(statement: Statement) -> bool:
@@ -177,7 +180,6 @@ def analyze_statement(
         None if is_changed else query,
         tables,
         explain_prefix,
-        _find_used_columns(all_nodes),
         frozenset(name for name in tables if is_latest[name]),
         is_postgresql,
         frozenset(name for name in tables if is_current[name]),
@@ -238,40 +240,6 @@ def _shorten_column(node: Json, paths: AbstractSet[Path]) -> None:
         if tuple(map(str.lower, names[:size])) in paths:
             node["column_names"] = names[size - 1 :]
             return
-
-
-def _find_used_columns(all_nodes: Sequence[Json]) -> frozenset[str] | None:
-    """Return the column names that a statement may use, for projection pushdown, or None if it may use all.
-
-    A star, a natural join, a table used as a value and a reference to columns by position all count as using every
-    column.
-    """
-    names, tables = set[str](), set[str]()
-    result_orders = {id(_find_order_by_all(one)) for node in all_nodes for one in get_nodes(node, "modifiers")}
-    for node in all_nodes:
-        if id(node) in result_orders:
-            continue
-        if ALL_COLUMNS_SYNTAX & {get_text(node, name) for name in ("class", "type", "ref_type")}:
-            return None
-        if "column_name_alias" in node and node.get("type") in {"BASE_TABLE", "JOIN"}:
-            return None
-        if node.get("class") in {"COLUMN_REF", "FUNCTION", "WINDOW"} and (path := get_path(node)):
-            names.add(path[-1].lower())
-            # A qualifier is either a table or a struct column.
-            names.update(part.lower() for part in path[:-1] if part.startswith("_"))
-        names.update(map(str.lower, get_strings(node, "using_columns")))
-        if node.get("type") == "BASE_TABLE":
-            tables.update(get_text(node, name).lower() for name in ("alias", "table_name"))
-    return None if names & tables else frozenset(names)
-
-
-def _find_order_by_all(modifier: Json) -> Json | None:
-    """Return the star of ORDER BY ALL, which means the columns of the result and not those of the tables."""
-    if len(orders := get_nodes(modifier, "orders")) != 1:
-        return None
-    star = get_node(orders[0], "expression")
-    options = ("expr", "relation_name", "exclude_list", "qualified_exclude_list", "replace_list", "rename_list")
-    return star if star.get("class") == "STAR" and star.get("columns") and not any(map(star.get, options)) else None
 
 
 def _check_read_only(node: Json) -> None:

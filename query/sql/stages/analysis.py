@@ -10,6 +10,7 @@ from typing import Final
 
 from store.model.schema import Schema
 
+from ..analysis.used_columns import add_used_columns
 from ..binding.binder import bind_names
 from ..binding.bindings import Binding
 from ..binding.current_tables import CURRENT_SUFFIX
@@ -129,7 +130,9 @@ def _analyze(
         others[name] = [*clause.by, *clause.measures]
 
     binding = bind_names(statement.tree, schemas, others)
-    statement = _adopt_respellings(statement, binding)
+    if binding.respelled:  # The binder has rewritten references in the tree.
+        statement = replace(statement, text=None)
+    statement = add_used_columns(statement, binding)
 
     select = _plan_select(statement, binding) if may_be_direct else None
     if select is not None:
@@ -154,16 +157,6 @@ def _resolve_input(clause: MatchClause, resolver: TableResolver) -> MatchClause:
     """Replace a pattern's input by its topic, because a PostgreSQL client may qualify it with the schema `public`."""
     topic = resolver.resolve(clause.table)
     return replace(clause, table=(topic,)) if topic else clause
-
-
-def _adopt_respellings(statement: Statement, binding: Binding) -> Statement:
-    """Account for the references that the binder has rewritten in the tree, which makes the text outdated."""
-    if not binding.respelled:
-        return statement
-    columns = statement.columns
-    if columns:
-        columns |= {name.lower() for name in binding.respelled}
-    return replace(statement, text=None, columns=columns)
 
 
 def _plan_select(statement: Statement, binding: Binding) -> SelectPlan | None:

@@ -11,6 +11,7 @@ from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TimeRange
 from store.model.schema import Schema
 
+from ..analysis.used_columns import add_used_columns
 from ..binding.binder import bind_names
 from ..binding.bindings import Binding, HiddenName
 from ..binding.statement import Statement
@@ -75,13 +76,13 @@ async def resolve_fields(
         statement, schemas, warnings = await executor.run(lambda _: add_attributes())
     others = {name: columns for name, columns in analyzed.others.items() if name in statement.tables}
 
-    def bind_again(_: SqlConnection) -> tuple[Binding, TableFilters]:
+    def bind_again(_: SqlConnection) -> tuple[Statement, Binding, TableFilters]:
         binding = bind_names(statement.tree, schemas, others)
-        return binding, TableFilters(statement.tree, binding, request.inputs)
+        return add_used_columns(statement, binding), binding, TableFilters(statement.tree, binding, request.inputs)
 
     may_have_new_columns = fields is not None or bool(analyzed.views)
     if may_have_new_columns or _has_newer_schema(schemas, analyzed.schemas):
-        binding, filters = await executor.run(bind_again)
+        statement, binding, filters = await executor.run(bind_again)
     else:
         binding, filters = analyzed.binding, authorized.filters
 

@@ -64,7 +64,7 @@ async def open_tables(
 
     tables: dict[str, Table] = {}
     for name, scan in scans.items():
-        tables[name] = TopicTable(scan, statement.columns, filters.get_span(name))
+        tables[name] = TopicTable(scan, statement.table_columns.get(name), filters.get_span(name))
     for name, match in resolved.matches.items():
         match_table = MatchTable(match, sources.snapshots[match.topic], request.context.pattern_workers)
         request.executor.cancel_on_interrupt(match_table)
@@ -163,12 +163,13 @@ def _list_used_attributes(resolved: ResolvedStatement, topic: str, snapshot: Str
         if match.topic == topic:
             used.update(list_used_columns(match.plan, match.selection))
 
-    is_table = any(read == topic and name not in resolved.matches for name, read in statement.tables.items())
-    if not is_table:
-        return used
-    if statement.columns is None:
-        return None
     schema = snapshot.scan_plan.schema
-    if schema is not None:
-        used.update(name for name in schema.attributes if name.lower() in statement.columns)
+    for table, read in statement.tables.items():
+        if read != topic or table in resolved.matches:
+            continue
+        columns = statement.table_columns.get(table)
+        if columns is None:
+            return None
+        if schema is not None:
+            used.update(name for name in schema.attributes if name.lower() in columns)
     return used

@@ -77,11 +77,8 @@ def add_fields(statement: Statement, names: Binding, lookup: FieldLookup) -> Rew
             latest |= {name} if relation.table in latest else set()
             current |= {name} if relation.table in current else set()
     remaining = {get_text(node, "table_name") for node in walk(statement.tree)}
-    used = statement.columns and statement.columns | {one.lower() for added in columns.values() for one in added}
     tables = {name: topic for name, topic in tables.items() if name in remaining}
-    rewritten = replace(
-        statement, text=None, tables=tables, columns=used, latest=latest & remaining, current=current & remaining
-    )
+    rewritten = replace(statement, text=None, tables=tables, latest=latest & remaining, current=current & remaining)
     return RewrittenStatement(rewritten, columns)
 
 

@@ -45,5 +45,4 @@ def bind_short_names(statement: Statement, names: Sequence[ShortName]) -> Statem
         if id(node) in selected and node["class"] == "COLUMN_REF" and not node.get("alias"):
             node["alias"] = column[len(_PREFIX) :]
         set_path(node, [candidate.item.alias, column] if len(scopes) > 1 else [column])
-    used = statement.columns and statement.columns | {one.column.lower() for one in names}
-    return replace(statement, text=None, columns=used)
+    return replace(statement, text=None)

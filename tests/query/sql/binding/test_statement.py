@@ -1,4 +1,4 @@
-"""Statement analysis on DuckDB's parse tree: allowed statements, and the tables and columns that they use."""
+"""Statement analysis on DuckDB's parse tree: allowed statements, and the tables that they use."""
 
 import json
 
@@ -127,25 +127,3 @@ def test_each_function_with_side_effects_is_rejected_or_harmless() -> None:
     ).fetchall()
     harmless = {"error", "gen_random_uuid", "random", "uuid", "uuidv4", "uuidv7", "vector_type"}
     assert {name for (name,) in found} - FORBIDDEN_FUNCTIONS == harmless
-
-
-@pytest.mark.parametrize(
-    ("text", "columns"),
-    [
-        ("SELECT n FROM trades WHERE _ts > now()", {"n", "_ts"}),
-        ("SELECT count(*) FROM trades", set()),
-        ("SELECT t._key FROM trades AS t", {"_key"}),
-        ("SELECT count(*) FROM trades JOIN trades AS o USING (_key)", {"_key"}),
-        ("SELECT _headers[1].key FROM trades", {"_headers"}),
-        ("SELECT trades FROM trades", None),
-        ("SELECT COLUMNS('_.*') FROM trades", None),
-        ("SELECT 1 FROM trades NATURAL JOIN trades AS o", None),
-        ("FROM trades", None),
-        ("SELECT b FROM trades AS t(a, b)", None),
-        ("SELECT #2 FROM trades", None),
-        ("SELECT a FROM trades PIVOT (sum(n) FOR word IN ('a'))", None),
-        ("SELECT r.i, n FROM trades, range(3) AS r(i)", {"i", "n"}),
-    ],
-)
-def test_the_columns_that_a_statement_may_use_are_found(text: str, columns: set[str] | None) -> None:
-    assert analyze(text).columns == columns
