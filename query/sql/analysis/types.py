@@ -162,7 +162,8 @@ class TypeFinder:
         path = get_strings(node, "column_names")
         receiver = self._binding.receivers.get(id(node))
         if receiver is not None:
-            return _extract(self.find(receiver), path[-1])
+            is_direct_member = len(path) > 1 and fold_name(path[-2]) == fold_name(receiver.name)
+            return _extract(self.find(receiver), path[-1]) if is_direct_member else _UNKNOWN
         call = self._binding.lambda_calls.get(id(node))
         iterated = list_operands(call, self._binding) if call is not None and len(path) == 1 else []
         return _extract(self.find(iterated[0]), None) if iterated else _UNKNOWN
