@@ -165,7 +165,9 @@ class TypeFinder:
             is_direct_member = len(path) > 1 and fold_name(path[-2]) == fold_name(receiver.name)
             return _extract(self.find(receiver), path[-1]) if is_direct_member else _UNKNOWN
         call = self._binding.lambda_calls.get(id(node))
-        iterated = list_operands(call, self._binding) if call is not None and len(path) == 1 else []
+        if call is None or len(path) > 1:
+            return _UNKNOWN
+        iterated = list_operands(call, self._binding)
         return _extract(self.find(iterated[0]), None) if iterated else _UNKNOWN
 
     def _derive_operator(self, node: Json) -> SqlType:

@@ -74,10 +74,18 @@ class TopicTable:
     DuckDB's column names are case-insensitive, so if two attributes differ only in case, the second is named `name_1`.
     """
 
-    def __init__(self, scan: ScanPlan, projection: frozenset[str] | None = None, span: TimeRange = ALL_TIME) -> None:
+    def __init__(
+        self,
+        scan: ScanPlan,
+        projection: frozenset[str] | None = None,
+        span: TimeRange = ALL_TIME,
+        *,
+        keeps_order: bool = False,
+    ) -> None:
         """Select the data sources that overlap `span`, the time range that the statement needs.
 
-        `projection` has the lower-case names of the needed columns, or is None for all columns.
+        `projection` has the lower-case names of the needed columns, or is None for all columns. The needed ones
+        come first, unless `keeps_order` says that a star could show the order.
         """
         attributes = () if scan.schema is None else tuple(scan.schema.attributes)
         names = [*COLUMNS, *attributes]
@@ -93,9 +101,9 @@ class TopicTable:
             and has_finite_times(one, scan.schema)
         ]
         others = [one for one in sources if one not in self.files]
-        self.columns = (
-            columns if projection is None else sorted(columns, key=lambda name: _rank_column(name, projection))
-        )
+        self.columns = columns
+        if projection is not None and not keeps_order:
+            self.columns = sorted(columns, key=lambda name: _rank_column(name, projection))
         named = dict(zip(columns, names, strict=True))
         needed = {named[one] for one in columns if projection is None or one.lower() in projection}
         self.streamed = StreamedSources(scan, others, {one: named[one] for one in self.columns}, needed, span)

@@ -64,7 +64,8 @@ async def open_tables(
 
     tables: dict[str, Table] = {}
     for name, scan in scans.items():
-        tables[name] = TopicTable(scan, statement.table_columns.get(name), filters.get_span(name))
+        projection = statement.table_columns.get(name)
+        tables[name] = TopicTable(scan, projection, filters.get_span(name), keeps_order=bool(resolved.binding.stars))
     for name, match in resolved.matches.items():
         match_table = MatchTable(match, sources.snapshots[match.topic], request.context.pattern_workers)
         request.executor.cancel_on_interrupt(match_table)
