@@ -2,9 +2,9 @@
 
 import json
 import random
-from collections import Counter
 
 import duckdb
+import pyarrow as pa
 import pytest
 
 from query.sql.analysis.used_columns import add_used_columns
@@ -12,8 +12,8 @@ from query.sql.binding.binder import bind_names
 from query.sql.binding.statement import analyze_statement
 from query.sql.binding.tables import COLUMNS
 from query.sql.engine.parser import SERIALIZE
-from store.errors import InvalidQueryError
 from store.model.schema import Schema
+from tests.query.sql.test_random_statements import find_difference
 from tests.support.duckdb_engine import Duck
 from tests.support.tiers import sampled
 from tests.support.view_node import START_MS, view_node
@@ -246,27 +246,33 @@ def test_nulls_in_the_unused_columns_change_no_result(seed):
         plain.rollback()
 
 
+FIXED_STATEMENTS = (
+    "SELECT * EXCLUDE (_value, qty) FROM orders WHERE a * a < 9",
+    "SELECT * EXCLUDE (_key, _value, _headers) FROM orders WHERE a * a < 9",
+    "SELECT s.*, o.qty FROM shops s JOIN orders o USING (shop)",
+    "SELECT a_1 FROM (SELECT size AS a, * FROM shops) WHERE size * size < 9",
+    "WITH c AS (FROM orders) SELECT first(qty), last(weight), median(a) FROM c",
+)
+
+
+async def compare_with_duckdb(node, plain, text):
+    result = await node.sql.query(text, (), None)
+    found = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
+    assert find_difference(found, plain.sql(text).to_arrow_table(), ()) is None, text
+
+
 @pytest.mark.parametrize("seed", sampled(range(5), quick_count=1))
 async def test_statements_with_stars_give_the_same_results_as_duckdb(tmp_path, seed):
     plain = open_plain_duckdb()
-    compared_count = 0
+    generated = [text for text, _ in iter_narrowed_statements(plain, seed, 40)]
+    # A node writes bytes as UTF-8, unlike DuckDB.
+    texts = [*FIXED_STATEMENTS, *(text for text in generated if "VARCHAR" not in text)]
     async with view_node(tmp_path) as node:
         for table, names in ATTRIBUTES.items():
             await node.create_source(table, dict.fromkeys(names, "long"), partitions=1)
             await node.write(*((0, event) for event in make_events(table)), topic=table)
-        for text, _ in iter_narrowed_statements(plain, seed, 40):
-            expected = plain.sql(text).to_arrow_table()
-            has_only_numbers = all(str(kind).startswith(("int", "decimal")) for kind in expected.schema.types)
-            has_unique_names = len({*expected.column_names}) == expected.num_columns
-            if not has_only_numbers or not has_unique_names or "VARCHAR" in text:  # Bytes become text as UTF-8 here.
-                continue
-            try:
-                found = await node.query(text)
-            except InvalidQueryError:  # A table's name can also be taken for an undeclared field.
-                continue
-            compared_count += 1
-            assert Counter(found) == Counter(plain.sql(text).fetchall()), text
-    assert compared_count > 10
+        for text in texts:
+            await compare_with_duckdb(node, plain, text)
 
 
 async def test_only_the_faults_of_used_columns_cause_warnings(tmp_path):
