@@ -32,13 +32,11 @@ def replace_relative_times(call: Call) -> str | None:
         template = None if relative is None or kind is None else _spell_relative_time(relative, kind)
         if template is None:
             continue
-        if operand["class"] != "CONSTANT":  # DuckDB rejects the value of a parameter that the statement lacks.
-            template = f"CASE WHEN $1::VARCHAR IS NOT NULL THEN {template} END"
         if call.name.startswith("::"):
             return template
         is_subtracted = (call.name, position) == ("-", 1)
         if not is_subtracted:  # A later rule casts that text, which also gives the difference its type.
-            replace_node(operand, call.fill(template, {**operand}))
+            replace_node(operand, call.fill(template))
     return None
 
 
