@@ -55,7 +55,7 @@ class PostgresDialect:
 
     @property
     def is_postgresql(self) -> bool:
-        """Whether valid PostgreSQL must give PostgreSQL's result or an error."""
+        """Whether the expressions of docs/reference/postgres-expressions.md must give PostgreSQL's results."""
         return self.settings.get(DIALECT) == "postgresql"
 
     @property

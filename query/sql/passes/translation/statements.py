@@ -85,7 +85,7 @@ def name_columns(draft: Draft) -> bool:
 
 
 def translate_expressions(draft: Draft) -> bool:
-    """Rewrite a PostgreSQL client's expressions so that DuckDB computes PostgreSQL's results.
+    """Rewrite a PostgreSQL client's expressions that a rule matches, so that DuckDB computes PostgreSQL's results.
 
     Session:
         postgres_dialect = postgresql

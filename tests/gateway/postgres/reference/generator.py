@@ -7,7 +7,7 @@ ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata"]
 _SYMBOL = re.compile(r"<([a-z]+)>")
 
 
-def _split(text):
+def split_choices(text):
     return [one.strip() for one in re.split(r";|\n", text) if one.strip()]
 
 
@@ -130,10 +130,10 @@ BRANCHES = {
 def _expand(template, chance, depth):
     def choose(found):
         if (name := found[1]) in GROUPS:
-            return _expand(chance.choice(_split(GROUPS[name])), chance, depth)
+            return _expand(chance.choice(split_choices(GROUPS[name])), chance, depth)
         if name in BRANCHES and chance.random() < depth:
-            return _expand(chance.choice(_split(BRANCHES[name])), chance, depth - 1)
-        return chance.choice(_split(LEAVES[name]))
+            return _expand(chance.choice(split_choices(BRANCHES[name])), chance, depth - 1)
+        return chance.choice(split_choices(LEAVES[name]))
 
     return _SYMBOL.sub(choose, template)
 

@@ -79,7 +79,7 @@ def iter_surprises(node, results):
 
 def list_statements(name):
     if name == GENERATED:
-        return generate(seed=0, count=120)
+        return generate(seed=0, count=80)
     return [one for one in (FOLDER / f"{name}.sql").read_text().splitlines() if one and not one.startswith("--")]
 
 

@@ -1,26 +1,32 @@
-"""Valid PostgreSQL gives PostgreSQL's values, names and types, or an error. `__main__.py` renews the recordings."""
+"""The grid and the listed statements give PostgreSQL's results. `__main__.py` renews the recordings."""
+
+import re
 
 import pytest
 
 from tests.support.postgresql_server import run_postgresql
-from tests.support.tiers import list_rounds
+from tests.support.tiers import list_rounds, sampled
 
-from .generator import generate
+from .generator import BRANCHES, GROUPS, generate
+from .grid import list_cells
+from .grid_results import GRID, ROUND_COUNT, create_table, create_topic, iter_differences, list_round, record_cells
 from .results import GENERATED, NAMES, compare, iter_surprises, list_statements, read_recording, run_statements
-from .servers import open_node, open_postgresql
+from .servers import open_postgresql, run_node
 
 REJECTED_SHARE_MAX = 0.1
 
 
 @pytest.fixture(scope="module")
 def node():
-    with open_node() as connection:
+    with run_node() as (process, connection):
+        create_topic(process)
         yield connection
 
 
 @pytest.fixture(scope="module")
 def postgresql():
     with run_postgresql() as (port, _), open_postgresql(port) as connection:
+        create_table(connection)
         yield connection
 
 
@@ -35,6 +41,29 @@ def test_the_results_equal_the_recorded_ones(node, name):
     results = read_recording(name)
     assert [one["sql"] for one in results] == list_statements(name), "the recording is outdated"
     check(node, results, REJECTED_SHARE_MAX if name == GENERATED else 0)
+
+
+@pytest.mark.parametrize("number", sampled(range(ROUND_COUNT), quick_count=1))
+def test_the_cells_of_the_grid_give_the_results_of_postgresql(node, request, number):
+    cells = list_round(number)
+    # The round that `make test` runs is recorded, so that it needs no PostgreSQL.
+    results = read_recording(GRID) if number == 0 else record_cells(request.getfixturevalue("postgresql"), cells)
+    assert {cell for result in results for cell in result["cells"]} == {*map(str, cells)}, "the recording is outdated"
+    assert [*iter_differences(node, results)] == []
+
+
+@pytest.mark.evidence
+def test_the_recorded_round_of_the_grid_is_what_postgresql_returns(postgresql):
+    assert record_cells(postgresql, list_round(0)) == read_recording(GRID)
+
+
+def test_the_grid_has_each_cell_once_and_every_function_of_the_generator():
+    def find_functions(texts):
+        return set(re.findall(r"(\w+)\(", " ".join(texts)))
+
+    cells = [*map(str, list_cells())]
+    assert len(cells) == len(set(cells))
+    assert find_functions([*BRANCHES.values(), *GROUPS.values()]) - find_functions(cells) == {"ANY"}
 
 
 @pytest.mark.parametrize(
