@@ -39,17 +39,19 @@ def add_used_columns(statement: Statement, binding: Binding) -> Statement:
         return replace(statement, columns=None, table_columns={})
 
     shared_names, own_names = _list_spelled_names(nodes, binding)
-    table_columns: dict[str, frozenset[str] | None] = {
-        table: frozenset(shared_names | own_names[table]) for table in statement.tables
+    # `t` and `T` are one table for DuckDB, so they share their columns.
+    by_table: dict[str, frozenset[str] | None] = {
+        table: frozenset(shared_names | own_names[table]) for table in map(str.lower, statement.tables)
     }
     for source, excluded in _iter_whole_tables(nodes, binding):
-        table = source.relation.table
-        known = table_columns.get(table)
+        table = source.relation.table.lower()
+        known = by_table.get(table)
         if known is None or not excluded:
-            table_columns[table] = None
+            by_table[table] = None
         else:
-            table_columns[table] = known | {name.lower() for name in source.columns if name not in excluded}
+            by_table[table] = known | {name.lower() for name in source.columns if name not in excluded}
 
+    table_columns = {table: by_table[table.lower()] for table in statement.tables}
     name_sets = [names for names in table_columns.values() if names is not None]
     uses_whole_table = len(name_sets) < len(table_columns)
     columns = None if uses_whole_table else frozenset(shared_names.union(*name_sets))
@@ -111,7 +113,7 @@ def _list_spelled_names(nodes: Sequence[Json], binding: Binding) -> tuple[set[st
         is_table_column = column is not None and column.stored is not None and id(node) not in binding.results
         # A built-in column is shared, because passes add `_ts` and the position to other tables too.
         if column is not None and is_table_column and not path[-1].startswith("_"):
-            own_names[column.table].add(path[-1])
+            own_names[column.table.lower()].add(path[-1])
             continue
         # A qualifier is either a table or a column with members.
         has_members = id(node) in binding.receivers

@@ -247,6 +247,7 @@ def test_nulls_in_the_unused_columns_change_no_result(seed):
 
 
 FIXED_STATEMENTS = (
+    "SELECT median(qty) FROM orders UNION ALL SELECT median(weight) FROM ORDERS",
     "SELECT * EXCLUDE (_value, qty) FROM orders WHERE a * a < 9",
     "SELECT * EXCLUDE (_key, _value, _headers) FROM orders WHERE a * a < 9",
     "SELECT s.*, o.qty FROM shops s JOIN orders o USING (shop)",
