@@ -1,27 +1,38 @@
 """Follows the times for which a source view lacks a column into the columns that are computed from it. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from functools import reduce
 
 from msgspec.structs import replace
 
 from sharding.api.materialized import Ranges, StepQuery
 
+from ...sql.analysis.lineage import ColumnTracer
 from ...sql.binding.bindings import Binding, Column
 from ...sql.pushdown.plans import Scope, SelectItem
-from ...sql.syntax.expressions import is_aggregate, is_constant, iter_expressions
-from ...sql.syntax.syntax_tree import Json, get_node, get_nodes, walk
+from ...sql.syntax.expressions import is_aggregate, is_constant
+from ...sql.syntax.syntax_tree import Json, get_node, walk
 from ..range_sets import cover_windows, intersect_ranges, merge_ranges
 
 
 def inherit_gaps(query: StepQuery, items: Sequence[SelectItem], scope: Scope, gaps: Mapping[str, Ranges]) -> StepQuery:
     """`gaps` is keyed by the source's stored names. Those of `_ts` are the times in which a filter lacked its input."""
-    finder = _GapFinder(scope, gaps)
-    row_gaps = finder.find_row_gaps()
+    select = scope.binding.queries[0]
+    tracer = _GapTracer(scope, gaps, lookup_gaps=())
+    row_gaps = gaps.get("_ts", ())  # Whole rows may be missing where a filter or an inner join lacked its input.
+    for join in select.joins:
+        key_gaps = tracer.find(get_node(join.node, "condition"))
+        key_gaps += tuple(tracer.trace_columns([*join.partners, *join.using]))
+        tracer = _GapTracer(scope, gaps, lookup_gaps=tracer.lookup_gaps + key_gaps)
+        if join.node["join_type"] != "LEFT":
+            row_gaps += key_gaps
+    row_gaps += tracer.find(get_node(select.node, "where_clause"))
+    row_gaps += tracer.find(get_node(select.node, "having"))
+
     column_gaps: dict[str, Ranges] = {}
     null_ranges: dict[str, Ranges] = {}
     for name, expression in items:
-        found = finder.find(expression) + row_gaps
+        found = tracer.find(expression) + row_gaps
         if not found:
             continue
         column_gaps[name] = cover_windows(query.grid, found)
@@ -30,61 +41,33 @@ def inherit_gaps(query: StepQuery, items: Sequence[SelectItem], scope: Scope, ga
     return replace(query, column_gaps=column_gaps, null_ranges=null_ranges)
 
 
-class _GapFinder:
+class _GapTracer(ColumnTracer[tuple[int, int]]):
     """Finds the times in which an expression of a view's query lacks an input."""
 
-    def __init__(self, scope: Scope, gaps: Mapping[str, Ranges]) -> None:
-        self._scope = scope
+    def __init__(self, scope: Scope, gaps: Mapping[str, Ranges], *, lookup_gaps: Ranges) -> None:
+        super().__init__(scope.binding)
+        self._source_alias = scope.alias
         self._gaps = gaps
-        self._select = scope.binding.queries[0]
-        self._lookup_gaps: Ranges = ()
+        self.lookup_gaps = lookup_gaps
         """The times in which a join lacked its key, and so the columns of the lookup tables."""
-        self._inner_join_gaps: Ranges = ()
-        for join in self._select.joins:
-            key_gaps = self.find(get_node(join.node, "condition"))
-            key_gaps += self._find_in_columns([*join.partners, *join.using])
-            self._lookup_gaps += key_gaps
-            if join.node["join_type"] != "LEFT":
-                self._inner_join_gaps += key_gaps
-
-    def find_row_gaps(self) -> Ranges:
-        """Return the times in which whole rows may be missing, because a filter lacked its input."""
-        found = self._gaps.get("_ts", ()) + self._inner_join_gaps
-        found += self.find(get_node(self._select.node, "where_clause"))
-        found += self.find(get_node(self._select.node, "having"))
-        return found
 
     def find(self, expression: Json) -> Ranges:
-        if not expression:
-            return ()
-        binding = self._scope.binding
-        found: Ranges = ()
-        for node in iter_expressions(expression, _is_coalesce):
-            if _is_coalesce(node):  # Another column can fill a gap, but a constant only hides it.
-                parts = [self.find(child) for child in get_nodes(node, "children") if not is_constant(child)]
-                found += reduce(intersect_ranges, parts or [()])
-            elif node.get("class") == "COLUMN_REF" or id(node) in binding.receivers:
-                found += self._find_in_columns(binding.list_inputs(node))
-        return merge_ranges(found)
+        return merge_ranges(self.trace_expressions(expression))
 
-    def _find_in_columns(self, columns: Sequence[Column]) -> Ranges:
-        found: Ranges = ()
-        for column in columns:
-            for origin in column.list_origins():
-                found += self._find_in_origin(origin)
-        return found
-
-    def _find_in_origin(self, origin: Column) -> Ranges:
-        is_of_source = origin.source is not None and origin.source.alias == self._scope.alias
-        if origin.stored is None or not is_of_source:
-            return self._lookup_gaps
+    def inspect(self, origin: Column) -> list[tuple[int, int]]:
+        if origin.stored is None or origin.source is None or origin.source.alias != self._source_alias:
+            return [*self.lookup_gaps]
         if origin.stored.stored == "_value":  # The value has all columns.
-            return tuple(gap for ranges in self._gaps.values() for gap in ranges)
-        return self._gaps.get(origin.stored.stored, ())
+            return [gap for ranges in self._gaps.values() for gap in ranges]
+        return [*self._gaps.get(origin.stored.stored, ())]
 
+    def coalesce(self, operands: Sequence[Json]) -> list[tuple[int, int]]:
+        # Another column can fill a gap, but a constant only hides it.
+        parts = [self.find(operand) for operand in operands if not is_constant(operand)]
+        return [*reduce(intersect_ranges, parts or [()])]
 
-def _is_coalesce(node: Json) -> bool:
-    return node.get("type") == "OPERATOR_COALESCE"
+    def identify(self, finding: tuple[int, int]) -> Hashable:
+        return finding
 
 
 def _has_aggregate(expression: Json, binding: Binding) -> bool:
