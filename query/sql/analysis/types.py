@@ -14,8 +14,8 @@ from typing import Final, cast
 from store.model.fields import AttributeType
 
 from ..binding.bindings import Binding, Column
-from ..syntax.constant_times import StatementInputs, get_arguments, read_text
-from ..syntax.expressions import get_function, get_string, list_alike
+from ..syntax.constant_times import StatementInputs, get_arguments, get_cast_type, read_text
+from ..syntax.expressions import get_function, get_integer, get_string, list_alike
 from ..syntax.syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text, walk
 from .functions import Flow, Function, Trait, get_row
 from .lineage import TEXT_TYPES, Value, list_operands
@@ -39,6 +39,8 @@ class SqlType:
     element: SqlType | None = None
     members: Mapping[str, SqlType] = field(default_factory=dict[str, "SqlType"])
     """The members of a struct by their folded names."""
+    number_type: AttributeType | None = None
+    """LONG or DOUBLE, if the value is known to be such a number."""
     is_json: bool = False
     """Whether the text has DuckDB's type JSON, whose subscripts read elements and members."""
     json_columns: tuple[Column, ...] = ()
@@ -49,10 +51,15 @@ _BLOB: Final = SqlType(Kind.BLOB)
 _TEXT: Final = SqlType(Kind.TEXT)
 _NULL: Final = SqlType(Kind.NULL)
 _OTHER: Final = SqlType(Kind.OTHER)
+_LONG: Final = SqlType(Kind.OTHER, number_type=AttributeType.LONG)
+_DOUBLE: Final = SqlType(Kind.OTHER, number_type=AttributeType.DOUBLE)
+_NUMBERS: Final = {AttributeType.LONG: _LONG, AttributeType.DOUBLE: _DOUBLE}
 _UNKNOWN: Final = SqlType(Kind.UNKNOWN)
 _HEADER: Final = SqlType(Kind.OTHER, members={"key": _TEXT, "value": _BLOB})
 _RECORD_TYPES: Final = {"_key": _BLOB, "_value": _BLOB, "_headers": SqlType(Kind.LIST, _HEADER)}
 RECORD_COLUMNS: Final = frozenset(_RECORD_TYPES)
+ARITHMETIC_OPERATORS: Final = frozenset(("+", "-", "*", "/", "%"))
+"""The operators that convert their operands to one type."""
 _CAST_KINDS: Final = {
     **dict.fromkeys(TEXT_TYPES, Kind.TEXT),
     **dict.fromkeys(("BINARY", "BLOB", "BYTEA", "VARBINARY"), Kind.BLOB),
@@ -103,7 +110,11 @@ class TypeFinder:
     def find(self, value: Value) -> SqlType:
         if id(value) not in self._types:
             self._types[id(value)] = _NULL  # A recursive query takes its types from its first part.
-            self._types[id(value)] = self._find_column(value) if isinstance(value, Column) else self._derive(value)
+            try:
+                found = self._find_column(value) if isinstance(value, Column) else self._derive(value)
+            except RecursionError:  # The client chooses the depth of expressions, and the number of CTEs.
+                found = _UNKNOWN
+            self._types[id(value)] = found
         return self._types[id(value)]
 
     def find_kind(self, value: Value) -> Kind:
@@ -130,7 +141,7 @@ class TypeFinder:
                 return _RECORD_TYPES.get(column.stored.stored, _OTHER)
             if kind is AttributeType.JSON:
                 return SqlType(Kind.TEXT, json_columns=(column,))
-            return _TEXT if kind.is_text else _OTHER
+            return _TEXT if kind.is_text else _NUMBERS.get(kind, _OTHER)
         if column.inputs:
             return _unite([self.find(origin) for origin in column.list_origins()])
         if column.expression is None:
@@ -142,12 +153,11 @@ class TypeFinder:
         if read_text(node, self._inputs) is not None:
             return SqlType(Kind.LITERAL)
         if node["class"] == "CONSTANT":
-            return _NULL if get_node(node, "literal").get("kind") == "NULL_LITERAL" else _OTHER
+            return _find_literal_type(node)
         if node["class"] == "PARAMETER":
             return _find_value_type(self._inputs.parameters.get(get_text(node, "identifier")))
         if node["class"] == "CAST":
-            is_json = get_text(get_node(node, "type_expr"), "type_name").upper() == "JSON"
-            return SqlType(Kind.TEXT, is_json=True) if is_json else SqlType(get_cast_target(node))
+            return _find_cast_type(node)
         column = self._binding.resolve(node)
         if column is not None:
             return self.find(column)
@@ -192,7 +202,12 @@ class TypeFinder:
         operands = list_operands(call, self._binding)
         if get_function(call) == "||":
             return self._derive_concatenation(operands)
+        if get_function(call) in ARITHMETIC_OPERATORS:
+            has_double = any(self.find(operand) == _DOUBLE for operand in operands)
+            return _DOUBLE if has_double else _UNKNOWN
+        return self._derive_flow(call, row, operands)
 
+    def _derive_flow(self, call: Json, row: Function, operands: Sequence[Value]) -> SqlType:
         sources = row.sources.select(operands)
         match row.flow:
             case Flow.RETURNS:
@@ -236,6 +251,20 @@ class TypeFinder:
         return _unify([self.find(choice) for choice in choices])
 
 
+def _find_literal_type(constant: Json) -> SqlType:
+    if get_node(constant, "literal").get("kind") == "NULL_LITERAL":
+        return _NULL
+    return _OTHER if get_integer(constant) is None else _LONG
+
+
+def _find_cast_type(expression: Json) -> SqlType:
+    name = get_text(get_node(expression, "type_expr"), "type_name").upper()
+    if name == "JSON":
+        return SqlType(Kind.TEXT, is_json=True)
+    is_double = get_cast_type(expression) == "DOUBLE"
+    return _DOUBLE if is_double else SqlType(get_cast_target(expression))
+
+
 def _find_value_type(value: object) -> SqlType:
     if value is None:
         return _NULL
@@ -270,7 +299,7 @@ def _unify(choices: Sequence[SqlType]) -> SqlType:
     if kinds == {Kind.LIST}:
         return SqlType(Kind.LIST, _unify([choice.element or _UNKNOWN for choice in choices]))
     if kinds == {Kind.OTHER}:
-        return choices[0] if len(choices) == 1 else _OTHER
+        return choices[0] if all(choice == choices[0] for choice in choices) else _OTHER
     if not kinds or not kinds <= {Kind.BLOB, Kind.TEXT, Kind.LITERAL}:
         return _UNKNOWN
     if Kind.BLOB in kinds and Kind.TEXT not in kinds:

@@ -15,10 +15,11 @@ from typing import Final, cast
 from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
 
+from ..analysis.types import ARITHMETIC_OPERATORS, TypeFinder
 from ..binding.bindings import Binding
 from ..engine.executor import StatementExecutor, read_chunk
-from ..syntax.constant_times import get_arguments, get_cast_type
-from ..syntax.expressions import get_function, get_integer, list_alike
+from ..syntax.constant_times import StatementInputs, get_arguments
+from ..syntax.expressions import get_function, list_alike
 from ..syntax.syntax_tree import Json, get_node, get_text, walk
 from .results import StartedQuery
 
@@ -26,7 +27,6 @@ CHECKED_ROWS_MAX: Final = 10_000_000
 """The number of rows that a client may have to wait for before it gets the first one."""
 _LONG_SCALE_MAX: Final = 19
 """A decimal holds any BIGINT with this many digits after the point."""
-_ARITHMETIC: Final = frozenset(("+", "-", "*", "/", "%"))
 
 
 class UncheckedDecimalsError(InvalidQueryError):
@@ -36,6 +36,7 @@ class UncheckedDecimalsError(InvalidQueryError):
 def may_overflow(tree: Json, binding: Binding, parameters: Mapping[str, object]) -> bool:
     """Return whether a decimal parameter has any use other than beside a double, or in a comparison with a long."""
     scales = {name: max(_iter_scales(value), default=None) for name, value in parameters.items()}
+    types = TypeFinder(binding, StatementInputs(None, parameters))
     use_count = safe_count = 0
     for node in walk(tree):
         if scales.get(get_text(node, "identifier")) is not None:
@@ -46,8 +47,9 @@ def may_overflow(tree: Json, binding: Binding, parameters: Mapping[str, object])
         if not decimal_scales:
             continue
         others = [operand for operand, scale in zip(operands, own_scales, strict=True) if scale is None]
-        becomes_double = _is_double(node, binding) or any(_is_double(operand, binding) for operand in others)
-        compares_longs = _is_comparison(node) and all(_is_long(operand, binding) for operand in others)
+        other_types = {types.find(operand).number_type for operand in others}
+        becomes_double = AttributeType.DOUBLE in {types.find(node).number_type, *other_types}
+        compares_longs = _is_comparison(node) and other_types <= {AttributeType.LONG}
         if becomes_double or (compares_longs and max(decimal_scales) <= _LONG_SCALE_MAX):
             safe_count += len(decimal_scales)
     return safe_count < use_count
@@ -82,22 +84,6 @@ def _list_unified_operands(node: Json) -> list[Json]:
     """Return the operands that an expression converts to one type."""
     if node.get("class") == "CAST":
         return [get_node(node, "child")]
-    if get_function(node) in _ARITHMETIC:
+    if get_function(node) in ARITHMETIC_OPERATORS:
         return get_arguments(node)
     return list_alike(node) if "class" in node and _is_comparison(node) else []
-
-
-def _is_double(expression: Json, binding: Binding) -> bool:
-    if get_function(expression) in _ARITHMETIC:
-        return any(_is_double(operand, binding) for operand in get_arguments(expression))
-    return get_cast_type(expression) == "DOUBLE" or _is_attribute(expression, AttributeType.DOUBLE, binding)
-
-
-def _is_long(expression: Json, binding: Binding) -> bool:
-    return get_integer(expression) is not None or _is_attribute(expression, AttributeType.LONG, binding)
-
-
-def _is_attribute(expression: Json, kind: AttributeType, binding: Binding) -> bool:
-    column = binding.columns.get(id(expression))
-    origins = [] if column is None else column.list_origins()
-    return bool(origins) and all(origin.stored is not None and origin.stored.kind is kind for origin in origins)

@@ -126,3 +126,11 @@ async def test_a_list_of_json_texts_is_a_real_list(tmp_path):
             ):
                 text = f"SELECT {expression.format(column)} FROM events"
                 assert await find_verdict(node, text) == [(expected,)], text
+
+
+async def test_a_long_chain_of_ctes_is_no_error(tmp_path):
+    ctes = [f"c{number + 1} AS (SELECT coalesce(v, []) AS v FROM c{number})" for number in range(160)]
+    text = f"WITH c0 AS (SELECT [n] AS v FROM events), {', '.join(ctes)} SELECT max(len(v)) FROM c160"
+    async with view_node(tmp_path) as node:
+        await write_events(node)
+        assert await node.query(text) == [(1,)]
