@@ -17,6 +17,7 @@ from store.query import key_scan, latest_source
 from store.query.latest_records import select_latest
 from tests.query.sql.sources.test_latest_tables import list_warnings, produce, read
 from tests.query.sql.test_service import REQUESTER, START_MS, run_sql_service
+from tests.sharding.erasure.test_erasures import wait_for_erasure
 from tests.sharding.streams.test_schema_lookup import TRADE, FakeRegistry, create_trades, lookup
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
@@ -108,6 +109,8 @@ async def test_the_table_follows_the_topic_through_every_change(tmp_path, kind, 
                     else shard.submit(RaiseLogStart(topic.topic_id.bytes, index, end))
                 )
             elif step == "alter":
+                if kind != "stream" and await node.node.erasures.list_erasures("t"):
+                    await wait_for_erasure(node, topic)  # Until then, the topic cannot become a stream.
                 await alter_topic(node.node, "t", TopicChanges(schema={"n": "double from u.v", "word": "string"}))
             await append_with_retry(lambda own=partition: own, make_records(rng, number), clock.now_ms)
             await compare_with_topic(sql, rng)
