@@ -7,7 +7,7 @@ ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata"]
 _SYMBOL = re.compile(r"<([a-z]+)>")
 
 
-def split_choices(text):
+def split_choices(text: str) -> list[str]:
     return [one.strip() for one in re.split(r";|\n", text) if one.strip()]
 
 

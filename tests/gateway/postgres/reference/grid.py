@@ -233,7 +233,7 @@ SECTIONS = [
 # fmt: on
 
 
-def list_constants(name):
+def list_constants(name: str) -> list[str]:
     return split_choices(LEAVES[name])
 
 
