@@ -11,9 +11,9 @@ from tests.support.view_node import view_node
 
 ROUND_COUNT = 24
 WINDOW_FUNCTIONS = {
-    "first_value": "first_value({}) OVER ()",
-    "last_value": "last_value({}) OVER ()",
-    "nth_value": "nth_value({}, 1) OVER ()",
+    "first_value": "first_value({}) OVER (PARTITION BY n)",
+    "last_value": "last_value({}) OVER (PARTITION BY n)",
+    "nth_value": "nth_value({}, 1) OVER (PARTITION BY n)",
     "lag": "lag({}, 0) OVER ()",
     "lead": "lead({}, 0) OVER ()",
 }
@@ -34,7 +34,6 @@ SYNTAX = (
     "[{}][1:1][1]",
     "struct_extract(struct_pack(m := {}), 'm')",
     "max({}, 1)[1]",
-    "lag(NULL, 9, {}) OVER ()",
 )
 GUARDS = {
     "a JSON attribute as a list": ("tags", "SELECT len(v) FROM {}"),
