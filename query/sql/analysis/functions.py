@@ -75,6 +75,8 @@ class Trait(Flag):
     """It chooses rows by the order of its second argument."""
     ORDERS_ALL = auto()
     """It compares its arguments by size."""
+    ORDER_SENSITIVE = auto()
+    """Its result depends on the order in which it reads the rows."""
     TOP_N = auto()
     """It returns a list if a count follows the argument that it orders."""
     FRACTIONS = auto()
@@ -90,6 +92,8 @@ class Trait(Flag):
     """Its result depends on how a number is written."""
     TAKES_TEXT = auto()
     """Its first argument is text. `length` lacks this trait, because it could mean bytes or characters."""
+    LIST_OR_TEXT = auto()
+    """It reads the elements of a list, but the characters of a text. `x IN tags` parses as `contains(tags, x)`."""
     FORMATS = auto()
     """It takes text, but also accepts a list or a struct, which it casts to text."""
     SERIALIZES = auto()
@@ -122,8 +126,8 @@ class Function(NamedTuple):
 
 FUNCTIONS: Final = (
     # Aggregates.
-    Function("list=array_agg", Trait.AGGREGATE | Trait.ANY_TYPE, Flow.LISTS),
-    Function("first=arbitrary last", Trait.AGGREGATE | Trait.ANY_TYPE, Flow.RETURNS),
+    Function("list=array_agg", Trait.AGGREGATE | Trait.ANY_TYPE | Trait.ORDER_SENSITIVE, Flow.LISTS),
+    Function("first=arbitrary last", Trait.AGGREGATE | Trait.ANY_TYPE | Trait.ORDER_SENSITIVE, Flow.RETURNS),
     Function(
         "max min",
         Trait.AGGREGATE | Trait.ANY_TYPE | Trait.MERGEABLE | Trait.ORDERS_FIRST | Trait.SKIPS_NULLS | Trait.TOP_N,
@@ -139,7 +143,8 @@ FUNCTIONS: Final = (
         Trait.AGGREGATE | Trait.ANY_TYPE | Trait.ORDERS_SECOND | Trait.TOP_N,
         Flow.RETURNS,
     ),
-    Function("any_value mode", Trait.AGGREGATE | Trait.ANY_TYPE | Trait.SKIPS_NULLS, Flow.RETURNS),
+    Function("any_value", Trait.AGGREGATE | Trait.ANY_TYPE | Trait.ORDER_SENSITIVE | Trait.SKIPS_NULLS, Flow.RETURNS),
+    Function("mode", Trait.AGGREGATE | Trait.ANY_TYPE | Trait.SKIPS_NULLS, Flow.RETURNS),
     Function(
         "quantile_disc=quantile",
         Trait.AGGREGATE | Trait.ARITHMETIC | Trait.FRACTIONS | Trait.ORDERS_FIRST | Trait.SKIPS_NULLS,
@@ -165,6 +170,7 @@ FUNCTIONS: Final = (
     Function(
         "string_agg=group_concat=listagg",
         Trait.AGGREGATE
+        | Trait.ORDER_SENSITIVE
         | Trait.EDITS
         | Trait.FORMATS
         | Trait.TEXT_RESULT
@@ -184,7 +190,7 @@ FUNCTIONS: Final = (
     Function("greatest least", Trait.ANY_TYPE | Trait.ORDERS_ALL | Trait.UNIFIES, Flow.RETURNS, Sources.ALL),
     Function("ifnull", Trait.ANY_TYPE | Trait.UNIFIES, Flow.RETURNS, Sources.ALL),
     Function("lag lead", Trait.ANY_TYPE, Flow.RETURNS, Sources.FIRST_AND_THIRD),
-    Function("first_value last_value nth_value", Trait.ANY_TYPE, Flow.RETURNS),
+    Function("first_value last_value nth_value", Trait.ANY_TYPE | Trait.ORDER_SENSITIVE, Flow.RETURNS),
     Function("nullif", Trait.ANY_TYPE | Trait.UNIFIES, Flow.RETURNS),
     # Lists and structs.
     Function("array_append array_prepend flatten list_append list_prepend", Trait.NONE, Flow.CONTAINS, Sources.ALL),
@@ -194,7 +200,9 @@ FUNCTIONS: Final = (
         Flow.CONTAINS,
     ),
     Function("list_first list_last", Trait.ANY_TYPE, Flow.EXTRACTS),
-    Function("array_extract list_extract=list_element", Trait.ANY_TYPE | Trait.EDITS, Flow.EXTRACTS),
+    Function(
+        "array_extract list_extract=list_element", Trait.ANY_TYPE | Trait.EDITS | Trait.LIST_OR_TEXT, Flow.EXTRACTS
+    ),
     Function("unlist unnest", Trait.ANY_TYPE | Trait.PER_ROW | Trait.UNNESTS, Flow.EXTRACTS),
     Function("struct_extract", Trait.ANY_TYPE | Trait.READS_SPELLING, Flow.EXTRACTS),
     Function("list_any_value list_mode", Trait.EDITS, Flow.EXTRACTS),
@@ -205,8 +213,9 @@ FUNCTIONS: Final = (
         Trait.ANY_TYPE,
         Flow.KEEPS,
     ),
-    Function("list_slice=array_slice", Trait.ANY_TYPE | Trait.EDITS, Flow.KEEPS),
-    Function("array_pop_back array_pop_front list_select=array_select list_where=array_where", Trait.EDITS, Flow.KEEPS),
+    Function("list_slice=array_slice", Trait.ANY_TYPE | Trait.EDITS | Trait.LIST_OR_TEXT, Flow.KEEPS),
+    Function("array_pop_back array_pop_front", Trait.EDITS | Trait.LIST_OR_TEXT, Flow.KEEPS),
+    Function("list_select=array_select list_where=array_where", Trait.EDITS, Flow.KEEPS),
     Function("list_reverse_sort=array_reverse_sort list_sort=array_sort", Trait.ORDERS_FIRST, Flow.KEEPS),
     Function("array_value list_value=list_pack", Trait.ANY_TYPE, Flow.LISTS, Sources.ALL),
     Function(
@@ -320,14 +329,15 @@ FUNCTIONS: Final = (
         "list_contains=array_contains=array_has=list_has list_position=array_indexof=array_position=list_indexof",
         Trait.SEARCHES,
     ),
-    Function("contains", Trait.SEARCHES | Trait.READS_SPELLING | Trait.STRICT),
+    Function("contains", Trait.SEARCHES | Trait.LIST_OR_TEXT | Trait.READS_SPELLING | Trait.STRICT),
     Function("array_to_json json_array json_object json_quote row_to_json", Trait.SERIALIZES),
     Function(
         "convert_to hash initcap postgres_matches quote_ident quote_literal quote_nullable struct_contains=struct_has"
         " struct_keys struct_position=struct_indexof to_date",
         Trait.READS_SPELLING,
     ),
-    Function("length=len strftime strlen", Trait.READS_SPELLING | Trait.STRICT),
+    Function("length=len", Trait.LIST_OR_TEXT | Trait.READS_SPELLING | Trait.STRICT),
+    Function("strftime strlen", Trait.READS_SPELLING | Trait.STRICT),
     Function(
         "age btrim date_diff date_part date_trunc datediff day dayofweek epoch epoch_ms epoch_us hour json_extract"
         " minute month quarter time_bucket timezone to_char to_timestamp week year",

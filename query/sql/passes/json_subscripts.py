@@ -5,21 +5,18 @@ it is an error.
 """
 
 from collections.abc import Sequence
-from typing import Final
 
 from store.errors import InvalidQueryError
 from store.inspection.warning_codes import WarningCode
 from store.model.schema import AttributeType
 
+from ..analysis.functions import Trait, get_row
 from ..analysis.lineage import Value, list_operands
 from ..analysis.types import TypeFinder
 from ..binding.bindings import Binding
 from ..syntax.quoting import quote_name
-from ..syntax.syntax_tree import Json, get_nodes, get_text
+from ..syntax.syntax_tree import Json, get_nodes
 from .draft import Draft, Purpose
-
-_LIST_FUNCTIONS: Final = frozenset(("array_extract", "array_slice", "contains", "len", "length"))
-"""Functions that accept text too. `x IN tags` parses as `contains(tags, x)`."""
 
 
 def check_subscripts(draft: Draft) -> bool:
@@ -53,6 +50,6 @@ def _find_list_operand(expression: Json, binding: Binding) -> Sequence[Value]:
     """Return the operand that an expression uses as a list or an object, if it has one."""
     if expression.get("type") in {"ARRAY_EXTRACT", "ARRAY_SLICE"}:
         return get_nodes(expression, "children")[:1]
-    if get_text(expression, "function_name").lower() not in _LIST_FUNCTIONS:
+    if Trait.LIST_OR_TEXT not in get_row(expression).traits:
         return []
     return list_operands(expression, binding)[:1]

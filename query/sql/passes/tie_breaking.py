@@ -42,10 +42,7 @@ from .modifier_nesting import is_sorted_by_result, make_subquery, nest_query, se
 _BY_ARGUMENT: Final = select_names(Trait.ORDERS_SECOND)
 """The aggregates that choose rows by their second argument."""
 _ARBITRARY: Final = frozenset(("any_value", "arbitrary"))
-_ORDER_SENSITIVE: Final = _BY_ARGUMENT | _ARBITRARY | {
-    "array_agg", "first", "first_value", "group_concat", "last", "last_value", "list",
-    "listagg", "nth_value", "string_agg",
-}  # fmt: skip
+_ORDER_SENSITIVE: Final = _BY_ARGUMENT | select_names(Trait.ORDER_SENSITIVE)
 _FRAMELESS: Final = frozenset(("row_number", "ntile", "lag", "lead"))
 _BY_PEERS: Final = frozenset(("rank", "dense_rank", "rank_dense", "percent_rank", "cume_dist", "fill"))
 _EPOCH_FUNCTIONS: Final = frozenset(("epoch", "epoch_ms", "epoch_us", "epoch_ns"))

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from query.sql.analysis.functions import FUNCTIONS, Flow, Sources, Trait
+from query.sql.analysis.functions import FUNCTIONS, Flow, Sources, Trait, select_names
 from store.errors import InvalidQueryError
 from tests.support.tiers import sampled
 from tests.support.view_node import view_node
@@ -133,3 +133,12 @@ async def test_a_long_chain_of_ctes_is_no_error(tmp_path):
     async with view_node(tmp_path) as node:
         await write_events(node)
         assert await node.query(text) == [(1,)]
+
+
+async def test_each_function_that_would_read_the_characters_of_a_json_list_is_rejected(tmp_path):
+    async with view_node(tmp_path) as node:
+        await write_events(node)
+        for name in sorted(select_names(Trait.LIST_OR_TEXT)):
+            rest = {**SECOND_ARGUMENTS, "contains": "'a'"}.get(name)
+            arguments = "labels" if rest is None else f"labels, {rest}"
+            assert await find_verdict(node, f"SELECT {name}({arguments}) FROM events") == ["JSON text"], name
