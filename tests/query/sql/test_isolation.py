@@ -148,7 +148,7 @@ def disable_analysis(monkeypatch):
         tree = json.loads(serialized(query))
         names = {node["table_name"] for node in walk(tree) if node.get("type") == "BASE_TABLE"}
         tables = {name: name for name in names if find((name,)) == name}
-        return Statement(make_select({}) if tree["error"] else tree, query, tables, explains, None)
+        return Statement(make_select({}) if tree["error"] else tree, query, tables, explains)
 
     monkeypatch.setattr(analysis, "analyze_statement", read)
 
