@@ -247,9 +247,6 @@ def _check_names(select: Json, scope: Scope) -> None:
     for node in scope.binding.expressions:
         if (name := get_bare_name(node)) in UNSTABLE_KEYWORDS and find_column(node, scope) is None:
             raise _make_unstable_error(name)
-    # The translation writes these calls, after `_check_calls` has seen the query.
-    if any(get_text(node, "function_name") == "now" for node in walk(select)):
-        raise _make_unstable_error("the current time, as in 'now' or 'today'")
 
 
 def _classify(

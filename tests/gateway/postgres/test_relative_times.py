@@ -128,6 +128,7 @@ async def test_views_and_the_dialect_duckdb_reject_them(tmp_path):
             with pytest.raises(psycopg.Error, match="depend only on the source's events"):
                 await connection.execute(create + condition)
         await connection.execute(create + "s = 'today' AND _ts + interval 'P1D' > '2026-01-01'")
+        await connection.execute("CREATE MATERIALIZED VIEW w AS SELECT _ts, statement_timestamp() AS at FROM e")
         for bound in ("'today'", "now() - interval 'P1D'"):
             with pytest.raises(psycopg.Error, match="Conversion Error"):
                 await served.rows(f"SELECT count(*) FROM e WHERE _ts >= {bound}")

@@ -2,9 +2,12 @@
 
 from functools import partial
 
+from store.errors import InvalidQueryError
+
 from ...syntax.expressions import make_cast, replace_node, wrap
 from ...syntax.relative_times import NOW, RelativeTime, parse_relative_time
 from ...syntax.time_spellings import SPELLINGS, TWELVE_HOURS, respell_time
+from ..draft import Purpose
 from ..local_times import replace_text
 from .rules import Call
 
@@ -32,6 +35,11 @@ def replace_relative_times(call: Call) -> str | None:
         template = None if relative is None or kind is None else _spell_relative_time(relative, kind)
         if template is None:
             continue
+        if call.draft.purpose is Purpose.DEFINE:
+            raise InvalidQueryError(
+                f"A materialized view cannot use the time {call.read_text(operand)!r}, because its rows must depend"
+                " only on the source's events. Use _ts for the time."
+            )
         if call.name.startswith("::"):
             return template
         is_subtracted = (call.name, position) == ("-", 1)
