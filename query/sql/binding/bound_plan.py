@@ -18,7 +18,7 @@ from ..engine.process import SqlConnection
 from ..syntax.errors import DuckDbError, SqlFault
 from ..syntax.expressions import NULL, make_case, make_cast, make_string
 from ..syntax.quoting import quote_name
-from ..syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
+from ..syntax.syntax_tree import JSONB_MARK, Json, get_node, get_nodes, get_text, walk
 from .bindings import Binding
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def mark_expressions(binding: Binding, expressions: Iterable[Json]) -> dict[int,
     def describe(node: Json) -> object:
         if (column := binding.columns.get(id(node)) or binding.results.get(id(node))) is not None:
             return id(column)
-        own = {name: one for name, one in node.items() if not name.startswith(("query_location", "alias"))}
+        own = {name: one for name, one in node.items() if not name.startswith(("query_location", "alias", JSONB_MARK))}
         return [one for name, one in own.items() if name == "column_names" or not isinstance(one, dict | list)]
 
     return {id(one): marks.setdefault(repr([*map(describe, walk(one))]), f"{_MARK}{len(marks)}") for one in expressions}

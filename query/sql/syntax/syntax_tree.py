@@ -8,7 +8,9 @@ from typing import Final, cast
 Json = dict[str, object]
 _ASCII_LOWER: Final = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
 _CONTAINERS: Final = frozenset((dict, list))
-_IGNORED_FIELDS: Final = frozenset(("query_location", "query_location_length", "alias"))
+JSONB_MARK: Final = "is_jsonb"
+"""The field of a type JSON that a PostgreSQL client means as `jsonb`. DuckDB ignores it."""
+_IGNORED_FIELDS: Final = frozenset(("query_location", "query_location_length", "alias", JSONB_MARK))
 
 
 def walk(value: object) -> Iterator[Json]:

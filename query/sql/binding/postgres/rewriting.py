@@ -28,7 +28,17 @@ from ...syntax.expressions import (
     replace_node,
     wrap,
 )
-from ...syntax.syntax_tree import Json, get_bare_name, get_node, get_nodes, get_root, get_strings, get_text, walk
+from ...syntax.syntax_tree import (
+    JSONB_MARK,
+    Json,
+    get_bare_name,
+    get_node,
+    get_nodes,
+    get_root,
+    get_strings,
+    get_text,
+    walk,
+)
 from .result_names import fold_aliases, is_infix, name_results
 from .spelling import JSON_OPERATORS, LIKE_FUNCTIONS, QUANTIFIED_LIKES
 
@@ -203,11 +213,11 @@ def _rewrite_like(node: Json, function: str) -> bool:
 
 
 def _cast_to_jsonb(node: Json) -> bool:
-    """Keep the type of a call that builds `jsonb`. The rules recognize it by the length of its name in a cast."""
+    """Keep the type of a call that builds `jsonb`, as a cast with the mark that the rules read."""
     if not (_JSONB_BUILDERS.fullmatch(get_function(node)) and _rewrite_function(node)):
         return False
     wrap(node, partial(make_cast, type_name="JSON"))
-    get_node(node, "type_expr")["query_location_length"] = len("jsonb")
+    get_node(node, "type_expr")[JSONB_MARK] = True
     return True
 
 
@@ -308,6 +318,8 @@ def _rewrite_type(node: Json) -> bool:
     if name == "decimal" and "children" not in node:
         node["children"] = [*map(make_integer, _NUMERIC_DIGITS)]
         return True
+    if name == "jsonb" and node.get("query_location_length") == len(name):  # With quotes or a schema, it is `json`.
+        node[JSONB_MARK] = True
     # `float` and `real` differ in the tree only by the length of their text.
     is_double = name == "float" and node.get("query_location_length") == len("float")
     if (other := "DOUBLE" if is_double else _TYPES.get(name)) is None:

@@ -12,7 +12,7 @@ from ...binding.postgres.rewriting import rewrite_bytes
 from ...syntax.constant_times import get_arguments
 from ...syntax.expressions import NULL, get_call_orders, get_function, get_integer, get_string, make_call, replace_node
 from ...syntax.quoting import quote_literal
-from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
+from ...syntax.syntax_tree import JSONB_MARK, Json, get_node, get_nodes, get_text, walk
 from .array_numbers import convert_doubles
 from .json_decimals import has_long_decimal, list_elements, read_part
 from .nested_arrays import slice_array
@@ -341,9 +341,9 @@ def _nest_document(call: Call) -> str | None:
 
 
 def _reads_jsonb(call: Call) -> bool:
-    """Tell `jsonb` from `json`. The two types differ in the tree by the length of their text."""
+    """Return whether a document comes from `jsonb`, which DuckDB does not tell from `json`."""
     inputs = [one for one, name in call.rewriter.types.trace(call.operands, "JSON", "::JSON") if name == "::JSON"]
-    return any(one.get("type_name") == "JSON" and one.get("query_location_length") == 5 for one in walk(inputs))
+    return any(JSONB_MARK in node for node in walk(inputs))
 
 
 def _index_json(call: Call) -> str | None:
