@@ -1,7 +1,7 @@
 """The reasons for which a statement is started again before its client has seen a row.
 
-Each reason counts once, so a statement has at most five attempts. An erasure can also end a statement, and
-`QueryTicket.start` then repeats all of this.
+Each reason counts once, which bounds the attempts. A statement with other types does other work, so it may meet damage
+and lack memory once more. An erasure can also end a statement, and `QueryTicket.start` then repeats all of this.
 """
 
 from collections.abc import Awaitable, Callable
@@ -32,6 +32,12 @@ class Reason(Enum):
     """The statement's warnings have made a guessed attribute wider."""
 
 
+def _mark_used(reason: Reason, used: set[Reason]) -> None:
+    if reason in {Reason.NARROW_SAMPLE, Reason.WIDENED_ATTRIBUTE}:
+        used.difference_update((Reason.DAMAGED_FILE, Reason.NO_MEMORY))
+    used.add(reason)
+
+
 class Retries:
     """Repeats one statement.
 
@@ -60,7 +66,7 @@ class Retries:
                     raise
                 if reason is Reason.NO_MEMORY and not await self._make_room(earlier):
                     raise
-                used.add(reason)
+                _mark_used(reason, used)
                 continue
 
             if Reason.WIDENED_ATTRIBUTE in used:
@@ -68,7 +74,7 @@ class Retries:
             has_warnings_to_act_on = bool(result.meta.warnings) and not self._is_step
             if not has_warnings_to_act_on or not await self._widen(result, first_epoch):
                 return result
-            used.add(Reason.WIDENED_ATTRIBUTE)
+            _mark_used(Reason.WIDENED_ATTRIBUTE, used)
             narrow_schema = result.schema
 
     def _find_reason(self, error: Exception) -> Reason | None:
