@@ -220,7 +220,7 @@ class _Rewriter:
         if name in _DIVISIONS:
             return self._get_former(call) in _INTEGERS
         if call["class"] == "CAST":
-            return any(kind.get("id") == "VARCHAR" for kind in walk(self._former.get(id(call))))
+            return any(kind.get("id") in {"VARCHAR", "VARIANT"} for kind in walk(self._former.get(id(call))))
         return name == "hash" or self._get_former(call) == "VARCHAR"
 
     def _has_stopped_truncating(self, call: Json) -> bool:
@@ -286,7 +286,9 @@ def _is_sensitive(node: Json, *, is_postgresql: bool) -> bool:
     if is_postgresql and _is_generated(node):
         return Trait.SERIALIZES in row.traits  # The translation writes other text as PostgreSQL does, without `.0`.
     if node.get("class") == "CAST":
-        return is_cast_to_texts(node)
+        return is_cast_to_texts(node) or _get_target(node) == "VARIANT"
+    if name == "cast_to_type":
+        return True
     # A function that only picks a value makes no text of it.
     return bool(row.traits & _TEXT_TRAITS) and row.flow in {Flow.NONE, Flow.CONTAINS}
 

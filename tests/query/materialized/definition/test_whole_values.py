@@ -28,6 +28,7 @@ ROW_FORMS = [
     "md5(price::VARCHAR)", "(hash(price) % 1000)::BIGINT", "(hash(price // 10) % 1000)::BIGINT",
     "list_transform([price], lambda x: x // 10)[1]", "length(price::VARCHAR)", "c0 || '+'",
     "(price / 2)::VARCHAR", "price::DOUBLE // 10", "price // 2.5", "price.abs() // 10",
+    "price::VARIANT::VARCHAR", "cast_to_type(price, 'a')",
 ]  # fmt: skip
 WINDOW_FORMS = [
     "sum(price) // count(*)", "sum(price // 10)", "max(price)::VARCHAR", "'sum ' || sum(price)",
