@@ -1,4 +1,4 @@
-"""ISO 8601 intervals such as 'P1DT2H' and 'P0001-02-03T04:05:06', as PostgreSQL reads them. Pure.
+"""ISO 8601 intervals such as 'P1DT2H' and 'P0001-02-03T04:05:06', with PostgreSQL's meaning. Pure.
 
 A fraction of a year is rounded to months. Any other fraction moves to the smaller fields, with 30 days in a month and
 24 hours in a day.
