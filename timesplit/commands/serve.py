@@ -27,7 +27,9 @@ SECTIONS = {
 
 class _ServeCommand(click.Command):
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        rows = {one.name: row for one in self.get_params(ctx) if (row := one.get_help_record(ctx))}
+        help_option = self.get_help_option(ctx)  # Its name depends on the version of Click.
+        named = {"help" if option is help_option else option.name: option for option in self.get_params(ctx)}
+        rows = {name: row for name, option in named.items() if (row := option.get_help_record(ctx))}
         sections = {title: [rows.pop(name) for name in names] for title, names in SECTIONS.items()}
         write_sections(formatter, sections | {"Advanced settings": list(rows.values())})
 
