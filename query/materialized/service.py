@@ -196,7 +196,9 @@ class MaterializedViews:
         waits = before.waits_for_mirrors if before else None
         if LOOKUP_WAIT in statement.settings:
             waits = _parse_lookup_wait(statement.settings[LOOKUP_WAIT], has_format_10=has_format_10)
-        inheritance = Inheritance(find_widened_columns(self._node, before))
+        # The stored text may begin with a comment that names its dialect.
+        is_stored_query = before is not None and before.text.endswith(statement.query)
+        inheritance = Inheritance(find_widened_columns(self._node, before), is_stored_query)
         with reject_deep_statements():
             await (fields := FieldDeclarations(self._node, requester)).plan(self._sql, name, statement.query, dialect)
             sql = self._sql.with_catalog(fields.preview)

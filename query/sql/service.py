@@ -274,6 +274,7 @@ class SqlService:
         requester: Requester | None,
         *,
         keeps_escapes: bool = False,
+        is_stored: bool = False,
     ) -> tuple[T, str]:
         """Prepare a materialized view's query, and `change` it in a thread. Return that result and the new text."""
         with self._open_request(requester, analyzed.dialect, ()) as request:
@@ -282,7 +283,9 @@ class SqlService:
             resolved = await resolve_fields(request, authorized, sources)
             resolved = await check_hidden_fields(request, resolved, sources)
             session = await configure_for_description(request, resolved, sources)
-            return await build_template(request, resolved, session, change, keeps_escapes=keeps_escapes)
+            return await build_template(
+                request, resolved, session, change, keeps_escapes=keeps_escapes, is_stored=is_stored
+            )
 
     async def check_spellings(self, names: Sequence[tuple[str, HiddenName]], spans: Mapping[str, TimeRange]) -> None:
         """Raise InvalidQueryError if a topic has a field whose name a view takes for an attribute in another case."""

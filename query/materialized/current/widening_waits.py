@@ -5,10 +5,10 @@ from typing import Final
 
 import anyio
 
-from sharding.api.materialized import ViewDefinition
+from sharding.api.materialized import CHANGING, ViewDefinition
 from sharding.api.node import NodeApi
 
-from ..definition.pins import is_only_widened, list_pins, pin_names
+from ..definition.pins import has_widened_view, is_only_widened, list_pins, pin_names
 
 WAIT_S_MAX: Final = 15.0
 """A view's leader notices the change within `runner.POLL_S`."""
@@ -16,7 +16,7 @@ WAIT_S_MAX: Final = 15.0
 
 async def wait_for_widening(node: NodeApi, name: str) -> None:
     """Wait until a view and those below it have their new definitions, unless it is blocked."""
-    if not any(is_only_widened(node, definition) for definition in _list_cascade(node, name)):
+    if not any(_is_widening(node, definition) for definition in _list_cascade(node, name)):
         return
     view_id = node.topics.get(name).topic_id.bytes
     if (await node.materialized.fetch_status(view_id)).position.is_blocked:
@@ -41,7 +41,14 @@ def _list_cascade(node: NodeApi, name: str) -> list[ViewDefinition]:
     return [definitions[view] for view in names]
 
 
+def _is_widening(node: NodeApi, definition: ViewDefinition) -> bool:
+    """Return whether a view is being replaced, or is about to follow an attribute or a view that has widened."""
+    return definition.suspension == CHANGING or is_only_widened(node, definition) or has_widened_view(node, definition)
+
+
 def _is_outdated(node: NodeApi, definition: ViewDefinition) -> bool:
+    if definition.suspension == CHANGING:
+        return True
     for name, pins in list_pins(definition).items():
         topic = node.topics.find(name)
         if topic is not None and pin_names(topic, pins) != pins:

@@ -53,6 +53,8 @@ class Inheritance(NamedTuple):
     """The meaning that a query takes over from the definition that it replaces."""
 
     widened: WidenedColumns
+    is_stored_query: bool
+    """Whether the replaced definition has the same query, which a check for new views must then not reject."""
     keeps_escapes: bool = False
 
 
@@ -160,7 +162,7 @@ async def _build_template(
         return corrections, rewrite_query(source.name, clause, draft, constants, window=window)
 
     (corrections, rewritten), text = await sql.define(
-        analyzed, change, requester, keeps_escapes=inheritance.keeps_escapes
+        analyzed, change, requester, keeps_escapes=inheritance.keeps_escapes, is_stored=inheritance.is_stored_query
     )
     if clause is not None:
         corrections = add_pattern_texts(corrections, clause, source, widened)

@@ -210,10 +210,10 @@ async def _rebuild_definition(
     """Replace a view by its own text, with the same owner. Return False if that text now means other topics."""
     build = partial(build_definition, node, sql, before.text, requester, restore_dialect(before))
     widened = find_widened_columns(node, before)
-    built = await build(Inheritance(widened))
+    built = await build(Inheritance(widened, is_stored_query=True))
     if has_conversion(built.definition.query.template) and not has_conversion(before.query.template):
         # A view of release 0.3 keeps its cast of keys until the user replaces it (docs/decisions/0137).
-        built = await build(Inheritance(widened, keeps_escapes=True))
+        built = await build(Inheritance(widened, is_stored_query=True, keeps_escapes=True))
     after = built.definition
     if after.topics != before.topics:
         return False

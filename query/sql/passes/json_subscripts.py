@@ -40,7 +40,9 @@ def check_subscripts(draft: Draft) -> bool:
             f"The column {cause}. For a member, write {name}.member, and for an element {quote_name(f'{name}[0]')}. For"
             f" a list, write {quote_name(name)}::JSON::VARCHAR[], and for the text {quote_name(name)}::VARCHAR."
         )
-        if draft.purpose is Purpose.DEFINE or (draft.fields is not None and stored in draft.fields.get_fields(table)):
+        is_new_view = draft.purpose is Purpose.DEFINE and not draft.is_stored
+        is_undeclared = draft.fields is not None and stored in draft.fields.get_fields(table)
+        if is_new_view or is_undeclared:
             raise InvalidQueryError(message)
         draft.warn(WarningCode.JSON_AS_TEXT, table, stored, cause, message)
     return False

@@ -49,9 +49,11 @@ async def build_template(
     change: Callable[[Draft, Constants], T],
     *,
     keeps_escapes: bool,
+    is_stored: bool,
 ) -> tuple[T, str]:
     """Run the passes, and then let `change` rewrite the tree in a thread. Return its result and the new text."""
-    draft = replace(make_draft(request, resolved, session, Purpose.DEFINE), keeps_escapes=keeps_escapes)
+    draft = make_draft(request, resolved, session, Purpose.DEFINE)
+    draft = replace(draft, keeps_escapes=keeps_escapes, is_stored=is_stored)
     parser = request.context.parser
 
     def rewrite(connection: SqlConnection) -> tuple[T, str]:

@@ -1,6 +1,8 @@
 """A widening keeps the results of whole values, or the view warns. The reference is plain DuckDB with a `BIGINT`."""
 
+import asyncio
 import re
+from unittest.mock import patch
 
 import duckdb
 import pytest
@@ -11,6 +13,7 @@ from query.materialized.definition.statements import parse_view_statement
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
 from sharding.api.widened_inputs import WidenedInputs, format_note, parse_note
 from sharding.backups.materialized import restore_definition, save_view
+from store.errors import InvalidQueryError
 from store.model.timestamps import format_timestamp_ms
 from tests.query.materialized.definition.test_declarations import group, produce
 from tests.support.tiers import sampled
@@ -261,3 +264,32 @@ def test_a_note_is_one_comment_and_an_invalid_one_counts_as_none():
     assert len(note.splitlines()) == 1
     assert parse_note(f"{note}SELECT 1") == inputs
     assert parse_note(note.replace("[", "{")) == parse_note(f"SELECT '\n{note}'") == WidenedInputs()
+
+
+async def test_the_current_rows_of_a_cascade_wait_until_its_last_view_has_widened(tmp_path):
+    async with view_node(tmp_path) as one:
+        await start(one)
+        await one.define("SELECT _ts, price FROM p")
+        await one.define("SELECT _ts, price FROM v", "w")
+        before = one.make_context("w").definition
+        with patch("query.materialized.definition.replacements.widen_dependents"):
+            await widen(one, 1, "v")
+        current = asyncio.create_task(list_warnings(one, 'FROM "w.__current"'))
+        await one.query("FROM v.__current")
+        assert await follow_widening(one.node, one.sql, "w", before)
+        assert await current == {}
+
+
+async def test_a_stored_query_that_a_new_view_may_not_have_still_widens_and_can_be_repeated(tmp_path):
+    query = "SELECT _ts, price AS r FROM p WHERE len(tags) > 2"
+    async with view_node(tmp_path) as one:
+        await produce(one, {"price": 27, "tags": ["a"]})
+        await one.define("SELECT _ts, tags FROM p", "declares")
+        with pytest.raises(InvalidQueryError, match="JSON text"):
+            await one.define(query)
+        with patch("query.sql.passes.json_subscripts._find_list_operand", return_value=[]):
+            await one.define(query)
+        await widen(one, 1, "v")
+        await one.define(query)
+        with pytest.raises(InvalidQueryError, match="JSON text"):
+            await one.define(f"{query} AND price > 0")
