@@ -1,14 +1,17 @@
 """The types of expressions as values, derived from their form and from `functions.py`. Pure.
 
 This also works in a statement that DuckDB cannot bind yet. It tells text, bytes, lists and structs apart, and marks
-what DuckDB's types do not show. Where the form does not decide, a pass can add the types of DuckDB's plan.
+what DuckDB's types do not show. Where the form does not decide, a pass can add the types of DuckDB's plan, or
+convert a type that DuckDB has described with `parse_type`.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import lru_cache
 from typing import Final, cast
 
 from store.model.fields import AttributeType
@@ -45,6 +48,15 @@ class SqlType:
     """Whether the text has DuckDB's type JSON, whose subscripts read elements and members."""
     json_columns: tuple[Column, ...] = ()
     """The stored JSON columns whose values the text may be. For DuckDB, they are plain text."""
+    sql: str = ""
+    """The type in full, such as `DECIMAL(9,2)[]`. Only `parse_type` sets this and the following fields."""
+    name: str = ""
+    """The type without its precision or its members, such as `DECIMAL[]`."""
+    base_name: str = ""
+    """The name without the brackets of an array."""
+    dimensions: int = 0
+    scale: int = 0
+    """The digits after the point of a decimal."""
 
 
 _BLOB: Final = SqlType(Kind.BLOB)
@@ -66,6 +78,22 @@ _CAST_KINDS: Final = {
 }
 _PLANNED_KINDS: Final = {kind.value: kind for kind in (Kind.BLOB, Kind.TEXT, Kind.LIST, Kind.NULL)}
 _RESULTS: Final = {Trait.TEXT_RESULT: _TEXT, Trait.BYTES_RESULT: _BLOB, Trait.COUNT_RESULT: _OTHER}
+
+
+@lru_cache(maxsize=256)
+def parse_type(sql: str) -> SqlType:
+    """Convert a type that is written as in the result of DESCRIBE. The members of a struct stay in `sql`."""
+    name = re.sub(r"(?s)\(.*\)", "", sql)
+    dimensions = name.count("[")
+    scale = re.search(r",(\d+)\)$", sql)
+    return SqlType(
+        Kind.LIST if dimensions else _PLANNED_KINDS.get(name, Kind.OTHER),
+        sql=sql,
+        name=name,
+        base_name=name.partition("[")[0],
+        dimensions=dimensions,
+        scale=int(scale[1]) if scale else 0,
+    )
 
 
 def get_cast_target(expression: Json) -> Kind:

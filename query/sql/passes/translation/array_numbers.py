@@ -11,8 +11,9 @@ from ...syntax.constant_times import get_arguments
 from ...syntax.expressions import NULL, get_function
 from ...syntax.syntax_tree import Json, get_node, walk
 from .rules import Call
+from .signatures import ARRAYS, based_on
 
-_DOUBLES: Final = re.compile(r"(DOUBLE|FLOAT)(\[\d*\])*|\?")
+_DOUBLES: Final = based_on("DOUBLE", "FLOAT", "?")
 _KEEPING: Final = frozenset((
     "+", "-", "*", "/", "||", "ARRAY_CONSTRUCTOR", "ARRAY_EXTRACT", "ARRAY_SLICE", "CASE_EXPR", "COLUMN_REF",
     "OPERATOR_COALESCE", "POSITIONAL_REFERENCE", "SUBQUERY", "abs", "array_agg", "array_append", "array_cat",
@@ -30,10 +31,10 @@ def is_numeric_element(call: Call) -> bool:
     is_from_array = False
     for value in pending:
         kind = types.find(value)
-        if id(value) in seen or not _DOUBLES.fullmatch(kind):
+        if id(value) in seen or kind not in _DOUBLES:
             continue
         seen.add(id(value))
-        is_from_array |= kind.endswith("]")
+        is_from_array |= kind in ARRAYS
         if isinstance(value, Column):
             inputs = _list_unnested_arrays(value) or types.list_inputs(value)
         elif value.get("subquery_type") == "SCALAR" and (columns := _list_collected_columns(call, value)):
@@ -68,13 +69,13 @@ def convert_doubles(call: Call) -> str | None:
     is_numeric = is_numeric_element(call)
     if re.search(r'(?i)\b(decimal|numeric)"?\(', cast):
         # DuckDB's direct cast rounds the binary value, which for 1.005 is below the half.
-        digit_count = 6 if call.types[0].startswith("FLOAT") else 15
+        digit_count = 6 if call.types[0].base_name == "FLOAT" else 15
         template = "{}::VARCHAR" if is_numeric else f"printf('%.{digit_count}g', {{}})"
     elif is_numeric and re.search(r'(?i)\b(smallint|integer|bigint|int[248]?)"?\[', cast):
         template = "round({})"
     else:
         return None
-    for dimension in range(call.types[0].count("[")):
+    for dimension in range(call.types[0].dimensions):
         name = f"_number{dimension}"
         template = f"list_transform({{}}, lambda {name}: {template.format(name)})"
     return f"again({cast.replace('NULL', template.format('$1'), 1)})"

@@ -12,8 +12,9 @@ from ...syntax.expressions import make_cast
 from ...syntax.quoting import quote_literal
 from ...syntax.syntax_tree import Json
 from .rules import Call, Rule
+from .signatures import ANY, DATE, INTERVAL, TIMESTAMP, TIMESTAMPTZ, UNKNOWN, UNTYPED, takes
 
-_SERIES_BOUND: Final = "(DATE|TIMESTAMP|TIMESTAMPTZ|UNKNOWN|NULL)"
+_SERIES_BOUND: Final = DATE | TIMESTAMP | TIMESTAMPTZ | UNTYPED
 
 
 def has_clock_changes(zone: tzinfo) -> bool:
@@ -61,7 +62,7 @@ def _is_unambiguous_constant(call: Call) -> bool:
 
 def _add_interval(call: Call) -> str | None:
     inputs = call.draft.inputs
-    time, at = ("$1", 1) if call.types[0] == "TIMESTAMPTZ" else ("$2", 0)
+    time, at = ("$1", 1) if call.types[0] in TIMESTAMPTZ else ("$2", 0)
     interval = call.operands[at]
     if has_clock_changes(inputs.zone) and _is_whole_days(call, interval):
         # A constant outside a repeated hour must stay foldable, because it narrows the scan.
@@ -110,7 +111,7 @@ def _spell_series(call: Call) -> str:
 
 def _generate_times(call: Call) -> str | None:
     """Cast the arguments, because DuckDB converts no text literal in a call that reads a column of an outer query."""
-    bounds = {*call.types[:2]} - {"UNKNOWN", "NULL"}
+    bounds = {*call.type_names[:2]} - {"UNKNOWN", "NULL"}
     if not bounds:
         return None
     kind = "TIMESTAMP" if bounds - {"DATE"} == {"TIMESTAMP"} else "TIMESTAMPTZ"
@@ -129,7 +130,7 @@ def _generate_times(call: Call) -> str | None:
 
 
 RULES: Final = (
-    Rule("+ -", "TIMESTAMPTZ INTERVAL", _add_interval),
-    Rule("+", "TIMESTAMPTZ UNKNOWN|INTERVAL TIMESTAMPTZ", _add_interval),
-    Rule("generate_series", rf"{_SERIES_BOUND} {_SERIES_BOUND} \S+", _generate_times),
+    Rule("+ -", takes(TIMESTAMPTZ, INTERVAL), _add_interval),
+    Rule("+", takes(TIMESTAMPTZ, UNKNOWN) | takes(INTERVAL, TIMESTAMPTZ), _add_interval),
+    Rule("generate_series", takes(_SERIES_BOUND, _SERIES_BOUND, ANY), _generate_times),
 )

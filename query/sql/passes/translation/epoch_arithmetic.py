@@ -11,8 +11,8 @@ from typing import Final
 
 from ...binding.bindings import Column
 from ...syntax.syntax_tree import Json
-from .expression_types import INTEGER
 from .rules import Call
+from .signatures import EXACT_NUMBERS
 
 _EPOCH_SCALE: Final = 6
 _COUNT_MAX: Final = 9e15
@@ -72,8 +72,8 @@ def _is_binary(number: Fraction) -> bool:
 def _find_scale(call: Call, value: Json | Column, depth: int = 0) -> int | None:
     """Return the largest number of digits that a value can have after the point, if that is known."""
     types = call.rewriter.types
-    if re.fullmatch(f"{INTEGER}|HUGEINT|DECIMAL", types.find_name(value)):
-        return types.find_scale(value)
+    if types.find(value) in EXACT_NUMBERS:
+        return types.find(value).scale
     name, inputs = types.get_call_name(value), types.list_inputs(value)
     if name == "extract":
         unit = call.read_text(types.calls[id(value)][2][0]) or "julian"
@@ -102,4 +102,4 @@ def _count_trailing_zeros(call: Call, factor: Json | Column) -> int:
     if number is None or number != number.to_integral_value():
         return 0
     digits = str(int(number))
-    return len(digits) - len(digits.rstrip("0")) + call.rewriter.types.find_scale(factor)
+    return len(digits) - len(digits.rstrip("0")) + call.rewriter.types.find(factor).scale

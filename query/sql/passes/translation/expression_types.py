@@ -16,8 +16,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import time
 from decimal import Decimal
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
+from ...analysis.lineage import Value
+from ...analysis.types import SqlType, parse_type
 from ...binding.bindings import Column
 from ...binding.bound_plan import VALUE_TYPES
 from ...syntax.constant_times import read_text
@@ -35,11 +37,30 @@ from ...syntax.expressions import (
 from ...syntax.quoting import quote_name
 from ...syntax.syntax_tree import Json, get_node, get_root, get_text
 from ..draft import Draft
+from .signatures import (
+    ANY,
+    BIGINT,
+    DATE,
+    DOUBLE,
+    FLOATS,
+    HUGEINT,
+    INTEGER,
+    INTEGERS,
+    NULL_TYPE,
+    SCALARS,
+    SMALLINT,
+    UNKNOWN,
+    Signature,
+    TypeSet,
+    based_on,
+    named,
+    takes,
+    takes_some,
+)
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-INTEGER: Final = "(U?(TINYINT|SMALLINT|INTEGER|BIGINT))"
 _STORED: Final = {
     "_key": "BLOB", "_value": "BLOB", "long": "BIGINT", "double": "DOUBLE", "json": "VARCHAR",
     "string": "VARCHAR", "boolean": "BOOLEAN", "timestamp": "TIMESTAMPTZ", "timestamp(us)": "TIMESTAMPTZ",
@@ -52,37 +73,57 @@ _KEEPING: Final = (
     f"{_ROUNDING} + - * % @ mod abs sum min max greatest least nullif CASE_EXPR OPERATOR_COALESCE lag lead first_value"
     " last_value nth_value"
 )
-_RESULTS: Final = [
-    (frozenset(names.split()), re.compile(signature), result)
-    for names, signature, result in (
-        (
-            ("length char_length character_length octet_length bit_length strpos position array_length array_upper"
-            " cardinality json_array_length ntile GROUPING_FUNCTION width_bucket generate_subscripts"),
-            ".*INT:.*", "INTEGER",
-        ),
-        ("-", "BIGINT: (DATE|UNKNOWN) (DATE|UNKNOWN)", "INTEGER"),
-        ("gcd lcm", "BIGINT:( INTEGER| SMALLINT)+", "INTEGER"),
-        ("sum", "HUGEINT: (INTEGER|SMALLINT)", "BIGINT"),
-        ("regr_count", "UINTEGER:.*", "BIGINT"),
-        ("% & | mod greatest least CASE_EXPR OPERATOR_COALESCE", "SMALLINT:.*INTEGER.*", "INTEGER"),
-        # DuckDB rounds the other operand of a CASE or a UNION unless a decimal leaves room for its fraction.
-        *(("sum *", rf"DECIMAL\(38,{scale}\):.*", f"DECIMAL({26 + scale},{scale})") for scale in range(10)),
-        ("date_part", "BIGINT:.*", "DOUBLE"),
-        ("extract", "(BIGINT|DOUBLE):.*", "NUMERIC"),
-        (_ROUNDING, rf"\w+: ({INTEGER}|DOUBLE|FLOAT)", "DOUBLE"),
-        (_POWERS, f"DOUBLE: {INTEGER}", "DOUBLE"),
-        ("power pow ^", f"DOUBLE: {INTEGER} {INTEGER}", "DOUBLE"),
-        ("::DECIMAL", "DOUBLE: (DOUBLE|FLOAT|DIGITS)", "DIGITS"),
-        (_KEEPING, r"DOUBLE:(?!.*(DOUBLE|FLOAT|NUMERIC|\?)).*DIGITS.*", "DIGITS"),
-        (
-            (f"{_KEEPING} {_POWERS} / div ::DECIMAL VALUE_CONSTANT avg stddev stddev_pop stddev_samp variance var_pop"
-            " var_samp"),
-            r"DOUBLE:(?!.*(DOUBLE|FLOAT|\?)).*", "NUMERIC",
-        ),
-    )
-]  # fmt: skip
-"""The calls whose type is not DuckDB's: their names, a pattern for `DuckDB's type: operands`, and PostgreSQL's type."""
-_CONVERTED: Final = {name for names, _, result in _RESULTS if result not in _STAND_INS for name in names}
+_WIDER_OR_NARROWER_INTEGERS: Final = TypeSet(lambda kind: kind.name.endswith("INT"))
+_WITHOUT_PRECISION: Final = TypeSet(lambda kind: kind in SCALARS and kind.sql == kind.name)
+_ANY_OPERANDS: Final = takes(rest=ANY)
+_WITHOUT_DOUBLES: Final = takes(rest=~based_on("DOUBLE", "FLOAT", "?"))
+
+
+class _Result(NamedTuple):
+    """PostgreSQL's type for some calls, if DuckDB's is in `described`. Spaces separate the `names`."""
+
+    names: str
+    described: TypeSet
+    operands: Signature
+    sql: str
+
+
+def _make_decimal_result(scale: int) -> _Result:
+    """Leave room for a fraction, because DuckDB would otherwise round the other operand of a CASE or a UNION."""
+    widest = TypeSet(lambda kind: kind.sql == f"DECIMAL(38,{scale})")
+    return _Result("sum *", widest, _ANY_OPERANDS, f"DECIMAL({26 + scale},{scale})")
+
+
+_RESULTS: Final = (
+    _Result(
+        "length char_length character_length octet_length bit_length strpos position array_length array_upper"
+        " cardinality json_array_length ntile GROUPING_FUNCTION width_bucket generate_subscripts",
+        _WIDER_OR_NARROWER_INTEGERS, _ANY_OPERANDS, "INTEGER",
+    ),
+    _Result("-", BIGINT, takes(DATE | UNKNOWN, DATE | UNKNOWN), "INTEGER"),
+    _Result("gcd lcm", BIGINT, takes(INTEGER | SMALLINT, rest=INTEGER | SMALLINT), "INTEGER"),
+    _Result("sum", HUGEINT, takes(INTEGER | SMALLINT), "BIGINT"),
+    _Result("regr_count", named("UINTEGER"), _ANY_OPERANDS, "BIGINT"),
+    _Result("% & | mod greatest least CASE_EXPR OPERATOR_COALESCE", SMALLINT,
+        takes_some(based_on("INTEGER", "UINTEGER")), "INTEGER"),
+    *map(_make_decimal_result, range(10)),
+    _Result("date_part", BIGINT, _ANY_OPERANDS, "DOUBLE"),
+    _Result("extract", BIGINT | DOUBLE, _ANY_OPERANDS, "NUMERIC"),
+    _Result(_ROUNDING, _WITHOUT_PRECISION, takes(INTEGERS | FLOATS), "DOUBLE"),
+    _Result(_POWERS, DOUBLE, takes(INTEGERS), "DOUBLE"),
+    _Result("power pow ^", DOUBLE, takes(INTEGERS, INTEGERS), "DOUBLE"),
+    _Result("::DECIMAL", DOUBLE, takes(FLOATS | named("DIGITS")), "DIGITS"),
+    _Result(_KEEPING, DOUBLE,
+        _WITHOUT_DOUBLES & takes(rest=~based_on("NUMERIC")) & takes_some(based_on("DIGITS")), "DIGITS"),
+    _Result(
+        f"{_KEEPING} {_POWERS} / div ::DECIMAL VALUE_CONSTANT avg stddev stddev_pop stddev_samp variance var_pop"
+        " var_samp",
+        DOUBLE, _WITHOUT_DOUBLES, "NUMERIC",
+    ),
+)  # fmt: skip
+"""The calls whose type is not DuckDB's. The first row that matches applies."""
+_NAMED_RESULTS: Final = [(frozenset(result.names.split()), result) for result in _RESULTS]
+_CONVERTED: Final = {name for names, result in _NAMED_RESULTS if result.sql not in _STAND_INS for name in names}
 
 
 class ExpressionTypes:
@@ -90,10 +131,10 @@ class ExpressionTypes:
         self.draft = draft
         self.calls: dict[int, tuple[Json, str, Sequence[Json], Sequence[Json]]] = {}
         """Each expression by its id, with its name and operands before any rewrite, and the queries around it."""
-        self._types: dict[int, str] = {}
+        self._types: dict[int, SqlType] = {}
         self._casts: dict[int, str] = {}
 
-    def get_call_name(self, value: Json | Column) -> str:
+    def get_call_name(self, value: Value) -> str:
         return self.calls[id(value)][1] if id(value) in self.calls else ""
 
     def find_cast(self, call: Json) -> str | None:
@@ -102,30 +143,27 @@ class ExpressionTypes:
             self.find(call)
         return self._casts.get(id(call))
 
-    def find_name(self, value: Json | Column) -> str:
-        """Return a type without its precision or its members."""
-        return re.sub(r"(?s)\(.*\)", "", self.find(value))
-
-    def find(self, value: Json | Column) -> str:
+    def find(self, value: Value) -> SqlType:
         is_parameter = not isinstance(value, Column) and "identifier" in value  # Inference may give it a type later.
-        if id(value) not in self._types or (is_parameter and self._types[id(value)] == "NULL"):
-            self._types[id(value)] = "NULL"  # A recursive query takes its types from its first part.
-            self._types[id(value)] = self._find_column(value) if isinstance(value, Column) else self._derive(value)
+        if id(value) not in self._types or (is_parameter and self._types[id(value)] in NULL_TYPE):
+            self._types[id(value)] = parse_type("NULL")  # A recursive query takes its types from its first part.
+            sql = self._find_column(value) if isinstance(value, Column) else self._derive(value)
+            self._types[id(value)] = parse_type(sql)
         return self._types[id(value)]
 
-    def find_scale(self, value: Json | Column) -> int:
-        return int(found[1]) if (found := re.search(r",(\d+)\)$", self.find(value))) else 0
-
-    def trace(self, values: Sequence[Json], kinds: str, ends: str) -> Iterator[tuple[Json | Column, str]]:
+    def trace(self, values: Sequence[Json], kinds: TypeSet, ends: str) -> Iterator[tuple[Value, str]]:
         """Yield the values of some types from which these are computed, with names, as far as the calls in `ends`."""
-        pending, seen = list[Json | Column](values), set[int]()
-        for one in pending:
-            if id(one) not in seen and re.fullmatch(kinds, self.find_name(one)):
-                seen.add(id(one))
-                yield one, (name := self.get_call_name(one))
-                pending += () if re.fullmatch(ends, name) else self.list_inputs(one)
+        pending, seen = list[Value](values), set[int]()
+        for value in pending:
+            if id(value) in seen or self.find(value) not in kinds:
+                continue
+            seen.add(id(value))
+            name = self.get_call_name(value)
+            yield value, name
+            if not re.fullmatch(ends, name):
+                pending += self.list_inputs(value)
 
-    def list_inputs(self, value: Json | Column) -> Sequence[Json | Column]:
+    def list_inputs(self, value: Value) -> Sequence[Value]:
         if isinstance(value, Column):
             return value.inputs or ([value.expression] if value.expression else [])
         column = None if "literal" in value else self.draft.binding.resolve(value)
@@ -135,7 +173,7 @@ class ExpressionTypes:
         if column.stored:
             kind = column.stored.kind or column.stored.stored
             return "INTEGER" if column.name == "_partition" else _STORED.get(kind, "?")
-        found = {*map(self.find, self.list_inputs(column))}
+        found = {self.find(value).sql for value in self.list_inputs(column)}
         kinds = sorted(found - {"NULL", "UNKNOWN"}) or [
             "VARCHAR" if column.source and found else max(found, default="?")
         ]
@@ -156,14 +194,17 @@ class ExpressionTypes:
             whole, scale = number[1], len(number[2] or "")  # Literals vary too much to be cached.
             return f"DECIMAL({len(whole) + scale},{scale})" if scale else _name_value_type(int(whole))
         if node["class"] in {"COLUMN_REF", "SUBQUERY", "POSITIONAL_REFERENCE"} or name == "COLUMN_REF":
-            kind = self.find(column) if (column := self.draft.binding.resolve(node)) else "?"
+            kind = self.find(column).sql if (column := self.draft.binding.resolve(node)) else "?"
             return self._describe_in_scope(node, queries) if kind == "?" else kind
         if (kind := self._describe_call(node, keeps_constants=False)) == "?":
             kind = self._describe_call(node, keeps_constants=True)
-        for names, signature, result in _RESULTS:
-            if name in names and signature.fullmatch(" ".join([f"{kind}:", *map(self.find_name, operands)])):
-                self._casts[id(node)] = result if result != kind and result not in _STAND_INS else ""
-                return result
+        for names, result in _NAMED_RESULTS:
+            if name not in names:
+                continue
+            operand_types = [*map(self.find, operands)]
+            if parse_type(kind) in result.described and result.operands.matches(operand_types):
+                self._casts[id(node)] = result.sql if result.sql != kind and result.sql not in _STAND_INS else ""
+                return result.sql
         return kind
 
     def _describe_call(self, call: Json, *, keeps_constants: bool) -> str:
@@ -177,7 +218,7 @@ class ExpressionTypes:
             # Text stays, as a literal does, because `NULL || x` has no type. An empty one may be an invalid sample.
             if node["class"] == "PARAMETER" and (text := read_text(node, self.draft.inputs)):
                 return make_string(text)
-            if (kind := self.find(node)) in {"?", "NULL", "UNKNOWN"}:
+            if (kind := self.find(node).sql) in {"?", "NULL", "UNKNOWN"}:
                 return None if kind == "?" else NULL
             kinds.append(kind)
             return make_reference(f"~{len(kinds) - 1}")

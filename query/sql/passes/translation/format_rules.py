@@ -10,6 +10,7 @@ from ...binding.postgres.macros import QUOTED_NAME
 from ...syntax.quoting import quote_literal
 from .rule_actions import guard, with_constant
 from .rules import BOTH, DUCKDB, Call, Rule
+from .signatures import ANY, DATE, INTERVAL, NULL_TYPE, TIME, TIMESTAMPS, takes
 
 _PARSED: Final = {
     "YYYY": "%Y", "MM": "%m", "DDD": "%j", "DD": "%d", "HH24": "%H", "HH12": "%I", "HH": "%I", "MI": "%M", "SS": "%S",
@@ -132,7 +133,7 @@ def _print_number(call: Call, text: str) -> str:
     has_point = f"({scale} > 0 AND ({printed_places} > 0 OR {overflows}))"
     if not fill_mode:
         body = f"lpad({body}, {len(whole) + 1} + {has_point}::INTEGER + {printed_places}, ' ')"
-    if after and call.types[0] in _SIGNIFICANT_DIGITS:
+    if after and call.types[0].name in _SIGNIFICANT_DIGITS:
         # PostgreSQL's result ends at the first place that it must print and has no digit for.
         spare_places = f"if({has_point}, {optional_places}, 0)" if fill_mode else "0"
         suffix = f"if({cut_places} > {spare_places}, '', {suffix})"
@@ -142,9 +143,9 @@ def _print_number(call: Call, text: str) -> str:
 
 def _round_number(call: Call, scale: int) -> str:
     """Return a template for the text of a number with at most `scale` decimal places."""
-    if call.types[0] not in _SIGNIFICANT_DIGITS:
+    if call.types[0].name not in _SIGNIFICANT_DIGITS:
         return f"$1::VARCHAR::DECIMAL(38, {scale})::VARCHAR"
-    significant_places = f"{_SIGNIFICANT_DIGITS[call.types[0]]} - length(printf('%.0f', abs(_value)))"
+    significant_places = f"{_SIGNIFICANT_DIGITS[call.types[0].name]} - length(printf('%.0f', abs(_value)))"
     rounded = f"printf('%.*f', greatest(0, least({scale}, {significant_places}))::INTEGER, _value)"
     return f"list_transform([$1], lambda _value: {rounded})[1]"
 
@@ -173,12 +174,12 @@ def _format_in_duckdb(call: Call) -> str | None:
 
 
 RULES: Final = (
-    Rule("to_char", r"DATE \S+", "again(to_char($1::TIMESTAMPTZ, $2))", BOTH),
-    Rule("to_char", r"NULL \S+", "left($1::VARCHAR || $2, 0)", BOTH),
-    Rule("to_char", r"TIMESTAMP\w* \S+", with_constant(2, _print_time), BOTH),
-    Rule("to_char", r"(INTERVAL|TIME) \S+", with_constant(2, _print_duration), BOTH),
+    Rule("to_char", takes(DATE, ANY), "again(to_char($1::TIMESTAMPTZ, $2))", BOTH),
+    Rule("to_char", takes(NULL_TYPE, ANY), "left($1::VARCHAR || $2, 0)", BOTH),
+    Rule("to_char", takes(TIMESTAMPS, ANY), with_constant(2, _print_time), BOTH),
+    Rule("to_char", takes(INTERVAL | TIME, ANY), with_constant(2, _print_duration), BOTH),
     Rule("to_char", 2, with_constant(2, _print_number), BOTH),
     Rule("to_date to_timestamp", 2, with_constant(2, _parse_time), BOTH),
-    Rule("format", ".+", with_constant(1, _format)),
+    Rule("format", takes(ANY, rest=ANY), with_constant(1, _format)),
     Rule("format", None, _format_in_duckdb, DUCKDB),
 )

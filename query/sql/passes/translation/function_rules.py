@@ -18,11 +18,45 @@ from .json_decimals import has_long_decimal, list_elements, read_part
 from .nested_arrays import slice_array
 from .numbers import UNSCALED
 from .row_values import has_table_rows, list_member_keys, print_row, reject_row
-from .rule_actions import COMPARISONS, TEXT, flatten_operand, guard, read_constant, reject, with_constant
+from .rule_actions import COMPARISONS, flatten_operand, guard, read_constant, reject, with_constant
 from .rules import BOTH, Call, Rule
+from .signatures import (
+    ANY,
+    ARRAYS,
+    BIGINT,
+    BLOB,
+    DATE,
+    DECIMAL,
+    FLOATS,
+    INTEGER,
+    INTERVAL,
+    JSON,
+    NULL_TYPE,
+    SCALARS,
+    SMALLINT,
+    TEXT,
+    TIME,
+    TIMESTAMP,
+    TIMESTAMPS,
+    TIMESTAMPTZ,
+    UNKNOWN,
+    UNRESOLVED,
+    UNTYPED,
+    VARCHAR,
+    TypeSet,
+    arrays_of,
+    based_on,
+    lists_of,
+    named,
+    takes,
+    takes_pair,
+    takes_some,
+)
 from .time_texts import convert_text, convert_twelve_hours, replace_relative_times, respell_constants
 
-_ARRAY: Final = r"\S+\]"
+_ROWS: Final = named("STRUCT", "TUPLE")
+_NESTED_LISTS: Final = TypeSet(lambda kind: 1 < kind.dimensions == kind.name.count("[]"))
+_ONLY_DOCUMENTS: Final = takes_some(based_on("JSON")) & takes(rest=JSON | UNKNOWN | lists_of("JSON", "UNKNOWN"))
 _NESTED_JSON: Final = 'again("~nested_json"({}))'
 """Converts a value to JSON as the listener does in a nested result, where bytes are text or base64."""
 _JSON_TEXT: Final = "coalesce(({})::VARCHAR, 'null')"
@@ -92,7 +126,7 @@ def _read_literals(call: Call) -> None:
     if is_char and call.name != "||" and any((call.read_text(one) or "").endswith(" ") for one in call.operands):
         raise InvalidQueryError(_PADDING_ADVICE)
     literals = [one for one in call.operands if re.search(r"[^ -[\]-~]", get_string(one) or "")]
-    for one in literals if literals and (call.name == "sha256" or "BLOB" in call.types) else ():
+    for one in literals if literals and (call.name == "sha256" or "BLOB" in call.type_names) else ():
         rewrite_bytes(one)
 
 
@@ -107,19 +141,24 @@ def _round_time(call: Call) -> str | None:
     return f"if({is_midnight}, TIME '24:00:00', {rounded})" if call.name == "::TIME" else rounded
 
 
+def _involves_times(call: Call) -> bool:
+    names = [call.name.removeprefix("::"), *call.type_names]
+    return any(name.startswith(("DATE", "TIME", "INTERVAL")) for name in names)
+
+
 def _read_time_literals(call: Call) -> str | None:
     for one in call.operands:
         decoded = call.draft.inputs.parameters.get(get_text(one, "identifier"))
         text = call.read_text(one) or format_nanoseconds(decoded)
-        if text and re.search(_MISREAD_TIME, text) and re.search("DATE|TIME|INTERVAL", f"{call.name} {call.types}"):
+        if text and re.search(_MISREAD_TIME, text) and _involves_times(call):
             raise InvalidQueryError(f"The format of {text!r} is not supported. {_TIME_ADVICE}")
-        columns = map(call.rewriter.types.find, call.draft.binding.columns.values())
+        columns = (call.rewriter.types.find(column).name for column in call.draft.binding.columns.values())
         if text and re.search(_ROUNDS_UP, text) and "TIMESTAMP_NS" not in columns:
             if call.name.startswith("::TIMESTAMP"):
                 return "$0 + INTERVAL 1 MICROSECOND"
-            if kinds := {"TIMESTAMP", "TIMESTAMPTZ"} & {*call.types}:
+            if kinds := {"TIMESTAMP", "TIMESTAMPTZ"} & {*call.type_names}:
                 replace_node(one, call.fill(f"$1::{max(kinds)} + INTERVAL 1 MICROSECOND", {**one}))
-            elif {"TIME", "INTERVAL"} & {call.name[2:], *call.types}:
+            elif {"TIME", "INTERVAL"} & {call.name[2:], *call.type_names}:
                 raise InvalidQueryError(f"{text!r} is too precise. Write at most six digits after the point.")
     return None
 
@@ -127,7 +166,7 @@ def _read_time_literals(call: Call) -> str | None:
 def _truncate_era(call: Call) -> str | None:
     """Let centuries and millennia start in the year 1."""
     is_era = (
-        re.fullmatch(r"(?i)c|cent\w*|mils?|millenn\w+", read_constant(call, 1) or "") and call.types[1] != "INTERVAL"
+        re.fullmatch(r"(?i)c|cent\w*|mils?|millenn\w+", read_constant(call, 1) or "") and call.types[1] not in INTERVAL
     )
     return "date_trunc($1, $2 - INTERVAL 1 YEAR) + INTERVAL 1 YEAR" if is_era else None
 
@@ -161,9 +200,8 @@ def _sum_intervals(call: Call) -> Json | None:
 def _is_duration(call: Call, key: Json) -> bool:
     """Return whether a sort key is an interval. In `_ts - $1`, PostgreSQL takes an untyped parameter for a time."""
     types = call.rewriter.types
-    operands = " ".join(map(types.find_name, get_arguments(key)))
-    is_untyped_difference = types.get_call_name(key) == "-" and re.fullmatch("TIMESTAMP(TZ)? NULL", operands)
-    return types.find(key) == "INTERVAL" or bool(is_untyped_difference)
+    has_untyped_operand = takes(TIMESTAMP | TIMESTAMPTZ, NULL_TYPE).matches([*map(types.find, get_arguments(key))])
+    return types.find(key) in INTERVAL or (types.get_call_name(key) == "-" and has_untyped_operand)
 
 
 def _interpolate_intervals(call: Call) -> Json | None:
@@ -172,7 +210,7 @@ def _interpolate_intervals(call: Call) -> Json | None:
     if len(keys) != 1 or not _is_duration(call, keys[0]):
         return None
     clauses = {name: call.node[name] for name in ("order_bys", "filter") if name in call.node}
-    is_array = call.types[0].endswith("]")
+    is_array = call.types[0] in ARRAYS
     fractions = "$1::DOUBLE[]" if is_array else "[$1::DOUBLE]"
     rank = "_fraction * (len(_group['sorted']) - 1)"
     lower, upper = (f"_group['sorted'][{rounding}({rank})::BIGINT + 1]" for rounding in ("floor", "ceil"))
@@ -204,7 +242,7 @@ def _cast_text_to_time(call: Call) -> str:
 
 def _map_elements(call: Call, template: str) -> str:
     """Return a template that applies another to each element, which is `{0}` in it and has a type for the rules."""
-    kind = re.sub(r"\[\d*\]$", "", call.rewriter.types.find(call.operands[0]))
+    kind = re.sub(r"\[\d*\]$", "", call.rewriter.types.find(call.operands[0]).sql)
     kind = re.sub(r"^NULL\b", "VARCHAR", kind)  # The array is empty, or has only nulls.
     return f"list_transform($1, lambda _element: {template.format(f'_element::{kind}')})"
 
@@ -232,12 +270,12 @@ def _cast_listed_elements(call: Call) -> Json | None:
     if not _has_separable_elements(call):
         return None
     elements = get_nodes(call.operands[0], "children")
-    kinds = [*map(call.rewriter.types.find_name, elements)]
-    are_texts = {*kinds} <= {"VARCHAR", "UNKNOWN", "NULL"}
-    if are_texts or "?" in kinds or (target := _read_text_array_type(call)) is None:
+    kinds = [*map(call.rewriter.types.find, elements)]
+    are_texts = all(kind in TEXT for kind in kinds)
+    if are_texts or takes_some(UNRESOLVED).matches(kinds) or (target := _read_text_array_type(call)) is None:
         return None
     name, length, brackets = target
-    inner_dimensions = max(kind.count("[") for kind in kinds)
+    inner_dimensions = max(kind.dimensions for kind in kinds)
     if re.search(r"\d", brackets) or brackets.count("[") > inner_dimensions + 1:
         return None
     casts = [f"again(${at + 1}::{name}{length}{'[]' * inner_dimensions})" for at in range(len(elements))]
@@ -250,7 +288,7 @@ def _round_listed_elements(call: Call) -> Json | None:
         return None
     cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
     target = re.search(r'(?i)\b(smallint|integer|bigint|int[248]?)"?(\[\])+\)$', cast)
-    inner_dimensions = call.types[0].count("[") - 1
+    inner_dimensions = call.types[0].dimensions - 1
     if target is None or target[0].count("[") > inner_dimensions + 1:
         return None
     elements = get_nodes(call.operands[0], "children")
@@ -282,8 +320,8 @@ def _cast_elements(call: Call) -> str | None:
     if (target := _read_text_array_type(call)) is None:
         return None
     name, length, brackets = target
-    dimensions, spelled_dimensions = call.types[0].count("["), brackets.count("[")
-    is_unchanged = call.types[0].startswith("VARCHAR[") and not length and spelled_dimensions == dimensions
+    dimensions, spelled_dimensions = call.types[0].dimensions, brackets.count("[")
+    is_unchanged = call.types[0].base_name == "VARCHAR" and not length and spelled_dimensions == dimensions
     if is_unchanged or spelled_dimensions > dimensions:
         return None
     if spelled_dimensions < dimensions and _is_duckdb_list(call):
@@ -297,8 +335,8 @@ def _cast_subarrays(call: Call) -> str | None:
     """Keep the dimensions of a nested array in a cast such as `::text[]`, where DuckDB would make each row a text."""
     cast = call.draft.parser.format_expression(call.draft.connection, call.node | {"child": NULL})
     # PostgreSQL casts only text to JSON, so any other subarray becomes a document, as in DuckDB.
-    makes_documents = re.search(r'(?i)\bjson"?\[', cast) and not call.types[0].startswith(("VARCHAR[", "JSON["))
-    if makes_documents or _is_duckdb_list(call) or cast.count("[") >= call.types[0].count("["):
+    makes_documents = re.search(r'(?i)\bjson"?\[', cast) and call.types[0] not in arrays_of("VARCHAR", "JSON")
+    if makes_documents or _is_duckdb_list(call) or cast.count("[") >= call.types[0].dimensions:
         return None
     return _map_elements(call, f"again({cast.replace('NULL', '{0}', 1)})")
 
@@ -311,16 +349,16 @@ def _print_array(call: Call) -> str:
     quoted = r"""CASE WHEN _text ~* '^(null)?$|[\s{},"\\]'
         THEN '"' || regexp_replace(_text, '["\\]', '\\\0', 'g') || '"'
         ELSE coalesce(_text, 'NULL') END"""
-    element = "coalesce(_text, 'NULL')" if "][" in call.types[0] else quoted
+    element = "coalesce(_text, 'NULL')" if call.types[0].dimensions > 1 else quoted
     texts = f"list_transform({_print_elements(call)}, lambda _text: {element})"
     text = f"'{{' || array_to_string({texts}, ',') || '}}'"
-    if "][" not in call.types[0]:
+    if call.types[0].dimensions == 1:
         return text
     return f"CASE WHEN len({flatten_operand(call, 1)}) = 0 THEN '{{}}' ELSE {text} END"
 
 
 def _print_structs(call: Call) -> str | None:
-    is_standard = call.types[0].startswith("STRUCT") and has_table_rows(call)
+    is_standard = call.types[0].base_name == "STRUCT" and has_table_rows(call)
     return None if is_standard else f"{_NESTED_JSON.format('$1')}::VARCHAR"
 
 
@@ -342,7 +380,7 @@ def _nest_document(call: Call) -> str | None:
 
 def _reads_jsonb(call: Call) -> bool:
     """Return whether a document comes from `jsonb`, which DuckDB does not tell from `json`."""
-    inputs = [one for one, name in call.rewriter.types.trace(call.operands, "JSON", "::JSON") if name == "::JSON"]
+    inputs = [one for one, name in call.rewriter.types.trace(call.operands, JSON, "::JSON") if name == "::JSON"]
     return any(JSONB_MARK in node for node in walk(inputs))
 
 
@@ -385,7 +423,7 @@ def _spell_member(key: str, value: str) -> str:
 def _convert_key(call: Call, number: int) -> str:
     """Return a template for the text that an operand has as a key."""
     document = f"again(to_json(${number}))"
-    if call.types[number - 1] in {"DECIMAL", "DOUBLE", "FLOAT"}:
+    if call.types[number - 1] in DECIMAL | FLOATS:
         # `->>` would parse the number and write it in another form. Only NaN and the infinities have quotes.
         return f"""trim({document}::VARCHAR, '"')"""
     return f"({document} ->> '$')"
@@ -393,7 +431,7 @@ def _convert_key(call: Call, number: int) -> str:
 
 def _collect_members(call: Call) -> Json:
     """Build the object from a list. DuckDB's own function rounds long decimals, and takes no FILTER or ORDER BY."""
-    is_formatted = re.fullmatch(r"TIMESTAMP\w*|INTERVAL|DOUBLE|FLOAT|DECIMAL", call.types[0])
+    is_formatted = call.types[0] in TIMESTAMPS | INTERVAL | FLOATS | DECIMAL
     member = _spell_member(_convert_key(call, 1) if is_formatted else "$1::VARCHAR", "again(to_json($2))")
     members = _replace_operands(call, member) | {"function_name": "list", "qualified_name": {"path": ["list"]}}
     # The keys are checked afterwards, because DuckDB also computes the operands of the rows that FILTER excludes.
@@ -411,7 +449,7 @@ def _spell_array(call: Call, documents: str) -> str:
 
 def _convert_map(call: Call) -> str:
     """Convert a map to an array of pairs."""
-    kind = call.rewriter.types.find(call.fill("map_entries($1)")).removesuffix("[]")
+    kind = call.rewriter.types.find(call.fill("map_entries($1)")).sql.removesuffix("[]")
     entry = f"again(_entry::{kind})"
     key, value = (_NESTED_JSON.format(f"struct_extract({entry}, '{name}')") for name in ("key", "value"))
     pair = _spell_array(call, f"[{key}, {value}]")
@@ -420,11 +458,11 @@ def _convert_map(call: Call) -> str:
 
 def _convert_decimal(call: Call) -> str | None:
     """Write all digits, but not the zeros that fill a numeric without a scale of its own."""
-    kind = call.rewriter.types.find(call.operands[0])
-    if kind == UNSCALED:
+    kind = call.types[0]
+    if kind.sql == UNSCALED:
         return r"regexp_replace($1::VARCHAR, '\.?0*$', '')::JSON"
     # DuckDB writes a decimal without digits before its point as `.5`, which is not JSON.
-    is_fraction = re.fullmatch(r"DECIMAL\((\d+),\1\)", kind)
+    is_fraction = kind.sql == f"DECIMAL({kind.scale},{kind.scale})"
     return r"regexp_replace($1::VARCHAR, '^(-?)\.', '\10.')::JSON" if is_fraction else None
 
 
@@ -458,7 +496,7 @@ def _extract_json(call: Call) -> str | None:
 _TEXT_RULES: Final[tuple[Rule, ...]] = (
     Rule("::VARCHAR ::LIST", None, _cut_name),
     Rule("::VARCHAR ::BPCHAR ::CHAR", None, _cut_text),
-    Rule("::VARCHAR", "TUPLE|STRUCT", print_row),
+    Rule("::VARCHAR", takes(_ROWS), print_row),
     Rule("::VARCHAR", 1, lambda call: reject_row(call.draft, call.operands[0])),
     Rule("trim ltrim rtrim", 1, lambda call: f"{call.name}($1, ' ')"),
     Rule("lpad rpad", 2, lambda call: f"{call.name}($1, $2, ' ')", BOTH),
@@ -468,7 +506,7 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
     Rule("reverse", 1, "array_to_string(list_reverse(string_split($1, '')), '')"),
     Rule("initcap", 1, r"""array_to_string(list_transform(regexp_extract_all($1, '[\pL\p{Nd}]+|[^\pL\p{Nd}]+'),
         lambda _word: again(upper(_word[1])) || lower(_word[2:])), '')""", BOTH),
-    Rule("substring", r"\S+ UNKNOWN UNKNOWN",
+    Rule("substring", takes(ANY, UNKNOWN, UNKNOWN),
         reject("Write substring(x FROM pattern), or give numbers without quotes.")),
     Rule("substr substring", 2, "substr($1, if($2::BIGINT < 1, 1, $2))"),
     Rule("substr substring", 3, guard("$3::BIGINT < 0", "The length of a substring must not be negative.",
@@ -477,8 +515,8 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
     Rule("split_part", 3, "CASE WHEN $2 = '' THEN repeat($1, (abs($3::BIGINT) = 1)::INT) ELSE $0 END"),
     Rule("string_to_array", 2, """CASE WHEN $1 = '' THEN [] WHEN $2 = '' AND $1 IS NOT NULL THEN [$1]
         ELSE string_split($1, coalesce($2, '')) END"""),
-    Rule("string_agg", "BLOB .+", reject("string_agg() takes no bytea. Use convert_from(x, 'UTF8').")),
-    Rule("string_agg", r"\S+ NULL", lambda call: _replace_operands(call, "$1, coalesce($2, '')")),
+    Rule("string_agg", takes(BLOB, ANY, rest=ANY), reject("string_agg() takes no bytea. Use convert_from(x, 'UTF8').")),
+    Rule("string_agg", takes(ANY, NULL_TYPE), lambda call: _replace_operands(call, "$1, coalesce($2, '')")),
     Rule(f"|| sha256 {_ALIKE}", None, _read_literals),
     Rule("quote_literal", 1, r"""if(contains(again($1::VARCHAR), '\'), 'E''', '''')
         || regexp_replace(again($1::VARCHAR), '[''\\]', '\0\0', 'g') || ''''""", BOTH),
@@ -486,99 +524,104 @@ _TEXT_RULES: Final[tuple[Rule, ...]] = (
     Rule("pg_size_pretty", 1, "CASE WHEN abs($1) < 10240 THEN $1 || ' bytes' " + " ".join(
         f"WHEN abs($1) / {1024**at} < 10239.5 OR {at} = 5 THEN round($1 / {1024**at})::BIGINT || ' {unit}B'"
         for at, unit in enumerate("kMGTP", 1)) + " END"),
-    Rule("::BLOB", "VARCHAR|JSON", rf"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE {_FROM_ESCAPES} END"),
-    Rule("postgres_bytea", "VARCHAR|JSON", r"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE encode($1) END", BOTH),
+    Rule("::BLOB", takes(VARCHAR | JSON), rf"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE {_FROM_ESCAPES} END"),
+    Rule("postgres_bytea", takes(VARCHAR | JSON),
+        r"CASE WHEN $1 ^@ '\x' THEN unhex(substr($1, 3)) ELSE encode($1) END", BOTH),
     Rule("postgres_bytea", 1, "$1::BLOB", BOTH),
     Rule("encode convert_from convert_to", 2, with_constant(2, _convert_bytes), BOTH),
-    Rule("decode", f"{TEXT} {TEXT}", with_constant(2, _convert_bytes), BOTH),
-    Rule("||", "BLOB UNKNOWN|UNKNOWN BLOB", "$1::BLOB || $2::BLOB"),
-    Rule("length", "BLOB", "octet_length($1)", BOTH),
-    Rule("octet_length", "VARCHAR|UNKNOWN", "strlen($1)"),
-    Rule("sha256", "BLOB|UNKNOWN|NULL", "unhex(sha256($1::BLOB))"),
+    Rule("decode", takes(TEXT, TEXT), with_constant(2, _convert_bytes), BOTH),
+    Rule("||", takes_pair(BLOB, UNKNOWN), "$1::BLOB || $2::BLOB"),
+    Rule("length", takes(BLOB), "octet_length($1)", BOTH),
+    Rule("octet_length", takes(VARCHAR | UNKNOWN), "strlen($1)"),
+    Rule("sha256", takes(BLOB | UNTYPED), "unhex(sha256($1::BLOB))"),
 )  # fmt: skip
 _TIME_RULES: Final[tuple[Rule, ...]] = (
     Rule("::TIMESTAMP ::TIMESTAMPTZ ::TIME", None, _round_time),
     Rule(_READING_TIMES, None, replace_relative_times),
     Rule(_READING_TIMES, None, respell_constants),
     Rule(_READING_TIMES, None, _read_time_literals),
-    Rule(f"{_TIME_CASTS} ::TIME", "VARCHAR", _cast_text_to_time),
-    Rule("::TIME", "TIMESTAMPTZ", "$1::TIMESTAMP::TIME", BOTH),
-    Rule("::VARCHAR", "INTERVAL",
+    Rule(f"{_TIME_CASTS} ::TIME", takes(VARCHAR), _cast_text_to_time),
+    Rule("::TIME", takes(TIMESTAMPTZ), "$1::TIMESTAMP::TIME", BOTH),
+    Rule("::VARCHAR", takes(INTERVAL),
         r"""regexp_replace(regexp_replace(replace($0, 'month', 'mon'), '-1 [a-z]+', '\0s', 'g'),
         '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"""),
-    Rule("-", "(DATE|TIMESTAMP|TIMESTAMPTZ) UNKNOWN",
-        lambda call: f"again($1 - again($2::{call.types[0]}))" if call.read_text(call.operands[1]) else None),
-    Rule("-", "TIME UNKNOWN", _subtract_time_text),
+    Rule("-", takes(DATE | TIMESTAMP | TIMESTAMPTZ, UNKNOWN),
+        lambda call: f"again($1 - again($2::{call.types[0].name}))" if call.read_text(call.operands[1]) else None),
+    Rule("-", takes(TIME, UNKNOWN), _subtract_time_text),
     Rule("make_interval", None, _make_interval, BOTH),
-    Rule("-", "TIME TIME", "to_microseconds(date_diff('microsecond', $2, $1))", BOTH),
-    Rule("date_trunc", r"\S+ DATE", "again(date_trunc($1, $2::TIMESTAMPTZ))"),
+    Rule("-", takes(TIME, TIME), "to_microseconds(date_diff('microsecond', $2, $1))", BOTH),
+    Rule("date_trunc", takes(ANY, DATE), "again(date_trunc($1, $2::TIMESTAMPTZ))"),
     Rule("date_trunc", 2, _truncate_era),
     Rule("date_trunc", 3, with_constant(1, _truncate_in_zone), BOTH),
     Rule("quantile_cont", 1, _interpolate_intervals),
-    Rule("sum", "INTERVAL", _sum_intervals),
+    Rule("sum", takes(INTERVAL), _sum_intervals),
     Rule("make_date", 3, "make_date($1 + ($1 < 0)::INT, $2, $3)"),
     Rule("statement_timestamp", 0, "now()", BOTH),
 )  # fmt: skip
 _ARRAY_RULES: Final[tuple[Rule, ...]] = (
-    Rule("ARRAY_EXTRACT ARRAY_SLICE", "JSON .*|VARCHAR UNKNOWN", reject("JSON has no subscripts here. Use -> or ->>.")),
+    Rule("ARRAY_EXTRACT ARRAY_SLICE", takes(JSON, ANY, rest=ANY) | takes(VARCHAR, UNKNOWN),
+        reject("JSON has no subscripts here. Use -> or ->>.")),
     Rule("::LIST", 1, _cast_listed_elements),
-    Rule("::LIST", r"(DOUBLE|FLOAT)(\[\])+", _round_listed_elements),
-    Rule("::LIST ::ARRAY", r"(DOUBLE|FLOAT)(\[\d*\])+", convert_doubles),
-    Rule("::LIST", r"VARCHAR\[\]", _cast_texts_to_times),
-    Rule("::LIST ::ARRAY", r"\w+(\[\d*\])+", _cast_elements),
-    Rule("::LIST", r"\w+(\[\]){2,}", _cast_subarrays),
-    Rule("ARRAY_EXTRACT", rf"{_ARRAY} \S+",
+    Rule("::LIST", takes(lists_of("DOUBLE", "FLOAT")), _round_listed_elements),
+    Rule("::LIST ::ARRAY", takes(arrays_of("DOUBLE", "FLOAT")), convert_doubles),
+    Rule("::LIST", takes(named("VARCHAR[]")), _cast_texts_to_times),
+    Rule("::LIST ::ARRAY", takes(ARRAYS), _cast_elements),
+    Rule("::LIST", takes(_NESTED_LISTS), _cast_subarrays),
+    Rule("ARRAY_EXTRACT", takes(ARRAYS, ANY),
         lambda call: None if get_integer(call.operands[1]) else "($1)[greatest($2, 0)]"),
-    Rule("ARRAY_SLICE", rf"{_ARRAY} \S+ \S+", slice_array),
-    Rule("::VARCHAR", r"(STRUCT|MAP)(\[\d*\])+", _print_structs),
-    Rule("::VARCHAR", _ARRAY, _print_array),
-    Rule("array_to_string", f"{_ARRAY} .+", _join_array),
+    Rule("ARRAY_SLICE", takes(ARRAYS, ANY, ANY), slice_array),
+    Rule("::VARCHAR", takes(arrays_of("STRUCT", "MAP")), _print_structs),
+    Rule("::VARCHAR", takes(ARRAYS), _print_array),
+    Rule("array_to_string", takes(ARRAYS, ANY, rest=ANY), _join_array),
     Rule("array_length", 2, "nullif($0, 0)"),
-    Rule("cardinality", _ARRAY, "len($1)"),
+    Rule("cardinality", takes(ARRAYS), "len($1)"),
     Rule("array_remove", 2, "list_filter($1, lambda _kept: _kept IS DISTINCT FROM $2)", BOTH),
-    Rule("|| array_cat", f"{_ARRAY} ({_ARRAY}|NULL)|NULL {_ARRAY}",
+    Rule("|| array_cat", takes_pair(ARRAYS, ARRAYS | NULL_TYPE),
         "CASE WHEN coalesce($1, $2) IS NOT NULL THEN list_concat($1, $2) END"),
-    Rule("||", f"{_ARRAY} UNKNOWN|UNKNOWN {_ARRAY}",
+    Rule("||", takes_pair(ARRAYS, UNKNOWN),
         reject("Add a cast to the text beside an array, or write ARRAY[x].")),
-    Rule("||", rf"{_ARRAY} \w+", "list_append($1, $2)"),
-    Rule("||", rf"\w+ {_ARRAY}", "list_prepend($1, $2)"),
-    Rule("@>", f"{_ARRAY} {_ARRAY}", "$1 @> $2 AND ($1 IS NULL OR list_count($2) = len($2))"),
-    Rule("<@", f"{_ARRAY} {_ARRAY}", "again($2 @> $1)"),
+    Rule("||", takes(ARRAYS, SCALARS), "list_append($1, $2)"),
+    Rule("||", takes(SCALARS, ARRAYS), "list_prepend($1, $2)"),
+    Rule("@>", takes(ARRAYS, ARRAYS), "$1 @> $2 AND ($1 IS NULL OR list_count($2) = len($2))"),
+    Rule("<@", takes(ARRAYS, ARRAYS), "again($2 @> $1)"),
 )  # fmt: skip
 _JSON_RULES: Final[tuple[Rule, ...]] = (
-    Rule("to_json", r"TIMESTAMP\w*", r"to_json(regexp_replace(replace($1::VARCHAR, ' ', 'T'), '[-+]\d\d$', '\0:00'))"),
-    Rule("to_json array_to_json", r"VARCHAR(\[\])?", _nest_document),
-    Rule("::VARCHAR", "JSON", _print_jsonb),
-    Rule("~nested_json", "BLOB", """CASE WHEN $1 IS NOT NULL
+    Rule("to_json", takes(TIMESTAMPS),
+        r"to_json(regexp_replace(replace($1::VARCHAR, ' ', 'T'), '[-+]\d\d$', '\0:00'))"),
+    Rule("to_json array_to_json", takes(named("VARCHAR", "VARCHAR[]")), _nest_document),
+    Rule("::VARCHAR", takes(JSON), _print_jsonb),
+    Rule("~nested_json", takes(BLOB), """CASE WHEN $1 IS NOT NULL
         THEN coalesce(to_json(try(decode($1))), json_object('base64', base64($1))) END"""),
-    Rule("~nested_json", _ARRAY, lambda call: _spell_array(call, _map_elements(call, _NESTED_JSON.format("{0}")))),
-    Rule("~nested_json", "STRUCT", lambda call: _convert_row(call, _NESTED_JSON)),
-    Rule("~nested_json", "MAP", _convert_map),
+    Rule("~nested_json", takes(ARRAYS),
+        lambda call: _spell_array(call, _map_elements(call, _NESTED_JSON.format("{0}")))),
+    Rule("~nested_json", takes(named("STRUCT")), lambda call: _convert_row(call, _NESTED_JSON)),
+    Rule("~nested_json", takes(named("MAP")), _convert_map),
     Rule("~nested_json", 1, "again(to_json($1))"),
-    Rule("to_json", "INTERVAL", "to_json(again($1::VARCHAR))"),
-    Rule("to_json", "DOUBLE|FLOAT",
+    Rule("to_json", takes(INTERVAL), "to_json(again($1::VARCHAR))"),
+    Rule("to_json", takes(FLOATS),
         "CASE WHEN isfinite($1) THEN again($1::VARCHAR)::JSON ELSE to_json(again($1::VARCHAR)) END"),
-    Rule("to_json", "BLOB", r"to_json('\x' || lower(hex($1)))"),
-    Rule("to_json array_to_json", _ARRAY, lambda call: _spell_array(call, _map_elements(call, "again(to_json({0}))"))),
-    Rule("to_json", "DECIMAL", _convert_decimal),
-    Rule("to_json", "JSON", lambda call: "$1" if has_long_decimal(call) else None),
-    Rule("to_json row_to_json", "STRUCT|TUPLE", _convert_row),
-    Rule("json_object", f"{_ARRAY}.*", reject("json_object() takes no arrays. Use json_build_object().")),
+    Rule("to_json", takes(BLOB), r"to_json('\x' || lower(hex($1)))"),
+    Rule("to_json array_to_json", takes(ARRAYS),
+        lambda call: _spell_array(call, _map_elements(call, "again(to_json({0}))"))),
+    Rule("to_json", takes(DECIMAL), _convert_decimal),
+    Rule("to_json", takes(JSON), lambda call: "$1" if has_long_decimal(call) else None),
+    Rule("to_json row_to_json", takes(_ROWS), _convert_row),
+    Rule("json_object", takes(ARRAYS, rest=ANY), reject("json_object() takes no arrays. Use json_build_object().")),
     Rule("json_object json_array", None, _build_json),
-    Rule("LAMBDA ->>", "(JSON|UNKNOWN) (VARCHAR|UNKNOWN)", _extract_json),
-    Rule("LAMBDA ->>", "JSON (SMALLINT|INTEGER|BIGINT)", _index_json),
+    Rule("LAMBDA ->>", takes(JSON | UNKNOWN, VARCHAR | UNKNOWN), _extract_json),
+    Rule("LAMBDA ->>", takes(JSON, SMALLINT | INTEGER | BIGINT), _index_json),
     Rule("LAMBDA", 2, lambda call: "json_extract($1, $2)" if call.node["syntax_type"] == "SINGLE_ARROW" else None),
-    Rule("json_extract_path json_extract_path_text", rf"\S+( {TEXT})+", _extract_json),
+    Rule("json_extract_path json_extract_path_text", takes(ANY, TEXT, rest=TEXT), _extract_json),
     Rule("json_group_object", 2, _collect_members),
-    Rule("::SMALLINT ::INTEGER ::BIGINT", "JSON", lambda call: f"$1::VARCHAR::DECIMAL(38, 0){call.name}"),
+    Rule("::SMALLINT ::INTEGER ::BIGINT", takes(JSON), lambda call: f"$1::VARCHAR::DECIMAL(38, 0){call.name}"),
     Rule("json_typeof", 1, """CASE json_type($1) WHEN 'VARCHAR' THEN 'string'
         ELSE lower(regexp_replace(json_type($1), '.*INT|DOUBLE', 'number')) END""", BOTH),
-    Rule("nullif", r"JSON \S+", guard("$2::VARCHAR <> 'null'", "JSON values cannot be compared. Use ->>.")),
+    Rule("nullif", takes(JSON, ANY), guard("$2::VARCHAR <> 'null'", "JSON values cannot be compared. Use ->>.")),
     Rule("json_object_keys", 1, "unnest(json_keys($1))", BOTH),
-    Rule("json_extract json_extract_string", r"JSON \S+", list_elements),
+    Rule("json_extract json_extract_string", takes(JSON, ANY), list_elements),
     Rule("json_array_elements", 1, "unnest(again(json_extract($1, '$[*]')))", BOTH),
     Rule("json_array_elements_text", 1, "unnest(again(json_extract_string($1, '$[*]')))", BOTH),
-    Rule(f"|| @> <@ greatest least SUBQUERY {COMPARISONS}", r"(?=.*JSON)((JSON|UNKNOWN)(\[\])* ?)+", reject(
+    Rule(f"|| @> <@ greatest least SUBQUERY {COMPARISONS}", _ONLY_DOCUMENTS, reject(
         "JSON values cannot be compared or joined. Use ->>, @> or json_merge_patch().")),
 )  # fmt: skip
 RULES: Final = (*_TEXT_RULES, *_TIME_RULES, *_ARRAY_RULES, *_JSON_RULES)

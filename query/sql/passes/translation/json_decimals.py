@@ -10,6 +10,7 @@ from typing import Final
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 
 from .rules import Call
+from .signatures import based_on
 
 _EXPONENT: Final = "E+000098765"
 """The leading zeros keep it from occurring in a document's strings by chance."""
@@ -21,8 +22,8 @@ _PROTECTED: Final = rf"""array_to_string(list_transform(regexp_extract_all($1::V
 def has_long_decimal(call: Call) -> bool:
     """Return whether a document is built from a decimal that DuckDB would round, as it parses each part again."""
     types = call.rewriter.types
-    for value, _ in types.trace(call.operands, r"(DECIMAL|JSON|STRUCT|TUPLE|MAP)(\[\d*\])*", "::DECIMAL"):
-        precisions = re.findall(r"DECIMAL\((\d+)", types.find(value))
+    for value, _ in types.trace(call.operands, based_on("DECIMAL", "JSON", "STRUCT", "TUPLE", "MAP"), "::DECIMAL"):
+        precisions = re.findall(r"DECIMAL\((\d+)", types.find(value).sql)
         if any(int(precision) > EXACT_DIGITS_MAX for precision in precisions):
             return True
     return False

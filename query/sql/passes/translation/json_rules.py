@@ -12,14 +12,14 @@ from ...syntax.syntax_tree import Json, get_node
 from .json_decimals import read_part
 from .rule_actions import flatten_texts, guard
 from .rules import Call, Rule
+from .signatures import BLOB, JSON, UNTYPED, VARCHAR, named, takes, takes_pair
 
 CONTAINMENT_DEPTH_MAX: Final = 16
 """The levels of objects and arrays that containment compares."""
 MEMBERS_MAX: Final = 16
 """The members of a constant object that each get a comparison of their own."""
 _PLAIN_KEY: Final = re.compile(r"[\w .-]+")
-_DOCUMENT: Final = "(JSON|VARCHAR|BLOB)"
-_UNTYPED: Final = "(UNKNOWN|NULL)"
+_DOCUMENT: Final = JSON | VARCHAR | BLOB
 _NUMBERS: Final = "('BIGINT', 'UBIGINT', 'DOUBLE')"
 _TOO_DEEP: Final = (
     f"@> and <@ compare at most {CONTAINMENT_DEPTH_MAX} levels of JSON. Select the inner parts with #> first."
@@ -156,8 +156,12 @@ def _contain(call: Call) -> str:
 
 RULES: Final = (
     Rule("~json_extract_path ~json_extract_path_text", 2, _follow_path),
-    Rule("@> <@", f"{_DOCUMENT} ({_DOCUMENT}|{_UNTYPED})|{_UNTYPED} {_DOCUMENT}", _contain),
-    Rule("@> <@", rf"STRUCT\[\] (JSON|{_UNTYPED})", lambda call: f"again(again($1::VARCHAR)::JSON {call.name} $2)"),
+    Rule("@> <@", takes_pair(_DOCUMENT, _DOCUMENT | UNTYPED), _contain),
+    Rule(
+        "@> <@",
+        takes(named("STRUCT[]"), JSON | UNTYPED),
+        lambda call: f"again(again($1::VARCHAR)::JSON {call.name} $2)",
+    ),
     # For a null key, DuckDB gives false instead of null if the list is empty.
     Rule("~has_key", 2, f"list_contains({_STRINGS} || [NULL::VARCHAR], $2::VARCHAR)"),
     Rule("~has_any_key", 2, lambda call: f"list_has_any({_STRINGS}, {flatten_texts(call, 2)})"),

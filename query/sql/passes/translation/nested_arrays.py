@@ -5,9 +5,9 @@ from typing import Final
 from ...syntax.syntax_tree import Json, get_nodes
 from .rule_actions import ORDERS, flatten_operand, reject
 from .rules import Call, Rule
+from .signatures import ANY, ARRAYS, TypeSet, takes, takes_pair
 
-_ARRAY: Final = r"\S+\]"
-_NESTED: Final = r"\S+\]\[\]"
+_NESTED: Final = TypeSet(lambda kind: kind.dimensions > 1 and kind.name.endswith("[]"))
 _SUBSCRIPTS: Final = ("ARRAY_EXTRACT", "ARRAY_SLICE")
 
 
@@ -32,7 +32,7 @@ def _slice(call: Call) -> str | None:
 
 
 def slice_array(call: Call) -> str:
-    bounds = [f"${at} * (${at} > 0)::INT" if "[" not in call.types[at - 1] else "" for at in (2, 3)]
+    bounds = [f"${at} * (${at} > 0)::INT" if call.types[at - 1] not in ARRAYS else "" for at in (2, 3)]
     return f"($1)[{' : '.join(bounds)}]"
 
 
@@ -46,7 +46,7 @@ def _compare_elements(call: Call) -> str:
 
 
 def _count_extra_dimensions(call: Call) -> int:
-    return call.types[0].count("[") - call.types[1].count("[")
+    return call.types[0].dimensions - call.types[1].dimensions
 
 
 def _compare_shapes(call: Call) -> str | None:
@@ -71,7 +71,7 @@ def _order_arrays(call: Call) -> str:
 
 def _spell_shape(call: Call, number: int) -> str:
     """Return a template for a list of an operand's number of dimensions and their sizes. It is empty if that is."""
-    dimensions = call.types[number - 1].count("[")
+    dimensions = call.types[number - 1].dimensions
     sizes = [f"len((${number}){'[1]' * depth})" for depth in range(dimensions)]
     return f"if(len({flatten_operand(call, number)}) = 0, [], [{dimensions}, {', '.join(sizes)}])"
 
@@ -82,20 +82,20 @@ def _append_subarray(call: Call) -> str | None:
     return templates.get(_count_extra_dimensions(call))
 
 
-_WITH_NESTED: Final = f"{_NESTED} {_ARRAY}|{_ARRAY} {_NESTED}"
+_WITH_NESTED: Final = takes_pair(_NESTED, ARRAYS)
 RULES: Final = (
-    Rule("ARRAY_EXTRACT", rf"{_NESTED} \S+", _extract),
-    Rule("ARRAY_SLICE", rf"{_NESTED} \S+ \S+", _slice),
+    Rule("ARRAY_EXTRACT", takes(_NESTED, ANY), _extract),
+    Rule("ARRAY_SLICE", takes(_NESTED, ANY, ANY), _slice),
     Rule(
         "ARRAY_EXTRACT ARRAY_SLICE",
-        f"{_NESTED} .*",
+        takes(_NESTED, ANY, rest=ANY),
         reject("This subscript of an array of arrays is not supported. Use list_extract(), list_slice() or flatten()."),
     ),
-    Rule("unnest cardinality", _NESTED, lambda call: f"again({call.name}(flatten($1)))"),
-    Rule("array_to_string", f"{_NESTED} .*", _join_elements),
+    Rule("unnest cardinality", takes(_NESTED), lambda call: f"again({call.name}(flatten($1)))"),
+    Rule("array_to_string", takes(_NESTED, ANY, rest=ANY), _join_elements),
     Rule("@> <@ &&", _WITH_NESTED, _compare_elements),
     Rule("COMPARE_EQUAL COMPARE_NOTEQUAL", _WITH_NESTED, _compare_shapes),
     Rule(" ".join(ORDERS), _WITH_NESTED, _order_arrays),
-    Rule("COMPARE_BETWEEN", f"{_NESTED} {_ARRAY} {_ARRAY}", "again($1 >= $2) AND again($1 <= $3)"),
+    Rule("COMPARE_BETWEEN", takes(_NESTED, ARRAYS, ARRAYS), "again($1 >= $2) AND again($1 <= $3)"),
     Rule("|| array_cat", _WITH_NESTED, _append_subarray),
 )

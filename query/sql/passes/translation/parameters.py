@@ -16,17 +16,35 @@ from ...binding.bindings import Column
 from ...binding.parameter_types import BY_DUCKDB_TYPE, DECIMAL_SAMPLE, SAMPLE_VALUES, ParameterType, get_quantified
 from ...syntax.expressions import is_constant
 from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
-from .expression_types import INTEGER
 from .rule_actions import COMPARISONS
 from .rules import BOTH, Call, Rule, RuleIndex, index_rules
+from .signatures import (
+    ANY,
+    BLOB,
+    DATE,
+    DECIMAL,
+    DOUBLE,
+    FLOAT,
+    HUGEINT,
+    INEXACT_NUMERICS,
+    INTEGERS,
+    NULL_TYPE,
+    TIMESTAMPS,
+    TIMESTAMPTZ,
+    named,
+    takes,
+    takes_pair,
+    takes_some,
+)
 
 _NAMES: Final = f"+ - * / // % mod greatest least nullif ifnull CASE_EXPR OPERATOR_COALESCE SUBQUERY {COMPARISONS}"
 _CHOICES: Final = frozenset(("CASE_EXPR", "OPERATOR_COALESCE", "greatest", "least"))
-_PATTERNS: Final = {
-    ParameterType.INSTANT: "TIMESTAMP_NS|TIMESTAMPTZ",
-    ParameterType.DOUBLE: "DOUBLE",
-    ParameterType.DECIMAL: "HUGEINT|FLOAT|DECIMAL|NUMERIC|DIGITS",
-    ParameterType.INTEGER: INTEGER,
+_OPEN_INTEGERS: Final = INTEGERS | NULL_TYPE
+_NEIGHBOURS: Final = {
+    ParameterType.INSTANT: named("TIMESTAMP_NS", "TIMESTAMPTZ"),
+    ParameterType.DOUBLE: DOUBLE,
+    ParameterType.DECIMAL: HUGEINT | FLOAT | DECIMAL | INEXACT_NUMERICS,
+    ParameterType.INTEGER: INTEGERS,
 }
 _ENDS_ARITHMETIC: Final = (
     r"(?!([-+*/%]?|mod|min|max|greatest|least|nullif|ifnull|CASE_EXPR|OPERATOR_COALESCE|SUBQUERY|COLUMN_REF)$).*"
@@ -45,12 +63,12 @@ def _suggest_type(call: Call) -> None:
         return
     others = [one for one in call.operands if "identifier" not in one or one["identifier"] in draft.inputs.parameters]
     others += [] if array else get_nodes(get_node(get_node(call.node, "subquery"), "node"), "select_list")
-    names = {call.rewriter.types.find_name(one) for one in others}
-    kind = next((kind for kind, pattern in _PATTERNS.items() if any(re.fullmatch(pattern, one) for one in names)), None)
+    found = [*map(call.rewriter.types.find, others)]
+    kind = next((kind for kind, allowed in _NEIGHBOURS.items() if takes_some(allowed).matches(found)), None)
     if kind is None or (not draft.is_postgresql and call.name in {"*", "/"}):
         return  # A factor is a double in `duckdb`.
     inputs = [one for other in others for one in draft.binding.list_inputs(other)]
-    if names == {"TIMESTAMPTZ"} and not any(
+    if takes(rest=TIMESTAMPTZ).matches(found) and not any(
         one.stored and one.stored.kind is AttributeType.TIMESTAMP_NS for one in inputs
     ):
         kind = ParameterType.TIMESTAMP_UTC
@@ -73,11 +91,11 @@ def _suggest_exact_operands(call: Call) -> None:
     types, hints = call.rewriter.types, call.draft.parameter_hints
     if hints is None:
         return
-    traced = [*types.trace(call.operands, ".*", _ENDS_ARITHMETIC)]
+    traced = [*types.trace(call.operands, ANY, _ENDS_ARITHMETIC)]
     expressions = [value for value, _ in traced if not isinstance(value, Column)]
-    untyped = [value for value in expressions if "identifier" in value and types.find(value) == "NULL"]
+    untyped = [value for value in expressions if "identifier" in value and types.find(value) in NULL_TYPE]
     leaves = [value for value, name in traced if re.fullmatch(_ENDS_ARITHMETIC, name) or not types.list_inputs(value)]
-    has_typed_operand = any(types.find(leaf) != "NULL" for leaf in leaves)
+    has_typed_operand = any(types.find(leaf) not in NULL_TYPE for leaf in leaves)
     for parameter in untyped:
         follows_other_operand = has_typed_operand and any(parameter is operand for operand in call.operands)
         if not follows_other_operand:
@@ -87,7 +105,7 @@ def _suggest_exact_operands(call: Call) -> None:
 def _is_open_choice(call: Call, operand: Json) -> bool:
     """Return whether an operand chooses only among parameters without a type, as `coalesce($1, $2)` does."""
     types = call.rewriter.types
-    return types.get_call_name(operand) in _CHOICES and types.find(operand) == "NULL"
+    return types.get_call_name(operand) in _CHOICES and types.find(operand) in NULL_TYPE
 
 
 def _follow_cast(call: Call) -> None:
@@ -96,7 +114,7 @@ def _follow_cast(call: Call) -> None:
     is_array = types.get_call_name(operand) in {"list_value", "ARRAY_CONSTRUCTOR"}
     if "identifier" not in operand and not is_array:
         return
-    name, bracket, rest = types.find_name(call.node).partition("[]")
+    name, bracket, rest = types.find(call.node).name.partition("[]")
     kind = BY_DUCKDB_TYPE.get(name)
     if rest or kind is None or name == "UINTEGER":
         return
@@ -142,15 +160,19 @@ _RULES: Final = (
     Rule("::INTEGER ::BIGINT", 1, _follow_cast, BOTH),
     Rule("::DOUBLE ::DECIMAL ::DATE ::TIMESTAMP ::TIMESTAMPTZ ::INTERVAL ::LIST", 1, _follow_cast),
     Rule("round trunc", 2, _assume_scale),
-    Rule("abs ceil ceiling exp floor ln round sign sqrt trunc", "NULL", partial(_assume, sample=1.0)),
-    Rule("sum", "NULL", partial(_assume, sample=DECIMAL_SAMPLE)),
+    Rule("abs ceil ceiling exp floor ln round sign sqrt trunc", takes(NULL_TYPE), partial(_assume, sample=1.0)),
+    Rule("sum", takes(NULL_TYPE), partial(_assume, sample=DECIMAL_SAMPLE)),
     Rule("left right ARRAY_SLICE", None, _assume_positions),
-    Rule("pow power ^", f"({INTEGER}|NULL) ({INTEGER}|NULL)", partial(_assume, sample=1.0)),
+    Rule("pow power ^", takes(_OPEN_INTEGERS, _OPEN_INTEGERS), partial(_assume, sample=1.0)),
     Rule("quantile_cont quantile_disc percentile_cont percentile_disc", 1, partial(_assume, sample=1.0), BOTH),
-    Rule("+", r"TIMESTAMP\w* NULL", partial(_assume, sample=SAMPLE_VALUES[ParameterType.INTERVAL])),
-    Rule("||", "BLOB NULL|NULL BLOB", _assume_bytes),
-    Rule("-", "DATE NULL|NULL DATE", partial(_assume, sample=SAMPLE_VALUES[ParameterType.DATE])),
-    Rule("generate_series", f"{INTEGER}( {INTEGER}| NULL)+|NULL {INTEGER}", partial(_assume, sample=1)),
+    Rule("+", takes(TIMESTAMPS, NULL_TYPE), partial(_assume, sample=SAMPLE_VALUES[ParameterType.INTERVAL])),
+    Rule("||", takes_pair(BLOB, NULL_TYPE), _assume_bytes),
+    Rule("-", takes_pair(DATE, NULL_TYPE), partial(_assume, sample=SAMPLE_VALUES[ParameterType.DATE])),
+    Rule(
+        "generate_series",
+        takes(INTEGERS, _OPEN_INTEGERS, rest=_OPEN_INTEGERS) | takes(NULL_TYPE, INTEGERS),
+        partial(_assume, sample=1),
+    ),
 )
 
 

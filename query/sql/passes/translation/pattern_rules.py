@@ -8,8 +8,9 @@ from store.errors import InvalidQueryError
 
 from ...binding.postgres.spelling import QUANTIFIED_LIKES
 from ...syntax.quoting import quote_literal
-from .rule_actions import TEXT, flatten_texts, guard, read_constant, with_constant
+from .rule_actions import flatten_texts, guard, read_constant, with_constant
 from .rules import BOTH, Call, Rule
+from .signatures import ANY, BLOB, NULL_TYPE, TEXT, takes
 
 ALTERNATIVES_MAX: Final = 256
 _SPACE: Final = r"\s\v\x{1680}\x{2000}-\x{2006}\x{2008}-\x{200a}\x{2028}\x{2029}\x{205f}\x{3000}"
@@ -172,7 +173,7 @@ def _match_patterns(call: Call) -> str:
     """Translate `x LIKE ANY (array)` and its relatives, which are null if only a null could decide them."""
     operator, _, quantifier = call.name.removeprefix("~").rpartition("_")
     deciding = quantifier == "any"
-    text = "$1::VARCHAR" if call.types[0] in {"BLOB", "NULL"} else "$1"
+    text = "$1::VARCHAR" if call.types[0] in BLOB | NULL_TYPE else "$1"
     given = f"[{{text: {text}, patterns: {flatten_texts(call, 2)}}}]"  # DuckDB allows no subquery in a lambda.
     matches = rf"list_transform(_given['patterns'], lambda _pattern: {operator}_escape(_given['text'], _pattern, '\'))"
     result = f"""CASE WHEN list_contains(_matches, {deciding}) THEN {deciding}
@@ -187,8 +188,8 @@ RULES: Final = (
         with_constant(3, lambda call, flags: f"$1 ~ ({_build_pattern(call, flags)})")),
     Rule("postgres_matches", None, with_constant(3, _find_matches)),
     Rule("regexp_match", None, with_constant(3, lambda call, flags: f"{_find_matches(call, flags)}[1]"), BOTH),
-    Rule("substring", f"{TEXT} {TEXT}", _find_substring, BOTH),
-    Rule("regexp_replace", rf"\S+ \S+ \S+( {TEXT})?", with_constant(4, _replace)),
+    Rule("substring", takes(TEXT, TEXT), _find_substring, BOTH),
+    Rule("regexp_replace", takes(ANY, ANY, ANY) | takes(ANY, ANY, ANY, TEXT), with_constant(4, _replace)),
     Rule("regexp_split_to_array", None, with_constant(3, _split)),
     Rule("regexp_split_to_table", 2, "unnest(again(regexp_split_to_array($1, $2)))"),
 )  # fmt: skip

@@ -54,7 +54,7 @@ def type_range_frames(types: ExpressionTypes) -> bool:
     is_changed = False
     for window, *_ in [*types.calls.values()]:
         for end in _list_offset_ends(window):
-            key_type = types.find_name(_get_key(window))
+            key_type = types.find(_get_key(window)).name
             if key_type.startswith("TIMESTAMP"):
                 window[_KEY_TYPE_MARK] = key_type
             offset = get_node(window, f"{end}_expr")

@@ -116,7 +116,7 @@ def reject_row(draft: Draft, node: Json) -> None:
 
 def _list_member_names(call: Call) -> list[str]:
     """Return the names in the type of the first operand, which is a struct or an array of structs."""
-    tokens = pairwise(tokenize(call.rewriter.types.find(call.operands[0])))
+    tokens = pairwise(tokenize(call.rewriter.types.find(call.operands[0]).sql))
     names = [token.text for before, token in tokens if token.depth == 1 and before.text in "(,"]
     return [re.sub('"("?)', r"\1", name.removeprefix('"')) for name in names if name != '"~found"']
 
@@ -124,7 +124,7 @@ def _list_member_names(call: Call) -> list[str]:
 def list_member_keys(call: Call) -> list[tuple[str, str]]:
     """Return SQL for the name of each member of the first operand, and for its key in `struct_extract`."""
     names = _list_member_names(call)
-    if call.types[0] == "TUPLE":
+    if call.types[0].name == "TUPLE":
         return [(f"'f{number}'", str(number)) for number in range(1, len(names) + 1)]
     return [(quote_literal(name), quote_literal(name)) for name in names]
 
@@ -145,7 +145,7 @@ def _is_shadowed(draft: Draft, source: Source) -> bool:
 def print_row(call: Call) -> Json | None:
     """Write a row as `(1,"a b",)`, where DuckDB would write `(1, a b, NULL)`."""
     [row] = call.operands
-    if call.types[0] == "STRUCT" and not has_table_rows(call):
+    if call.types[0].name == "STRUCT" and not has_table_rows(call):
         return None
     source = _find_source(call.draft, row)
     if source is not None and _is_shadowed(call.draft, source):

@@ -11,6 +11,7 @@ from ...syntax.quoting import quote_literal
 from ...syntax.syntax_tree import Json, get_node
 from ..draft import Purpose
 from .rules import Call
+from .signatures import NULL_TYPE
 
 COMPARISONS: Final = (
     "COMPARE_EQUAL COMPARE_NOTEQUAL COMPARE_LESSTHAN COMPARE_LESSTHANOREQUALTO COMPARE_GREATERTHAN COMPARE_BETWEEN"
@@ -20,8 +21,6 @@ ORDERS: Final = {
     "COMPARE_LESSTHAN": "<", "COMPARE_LESSTHANOREQUALTO": "<=", "COMPARE_GREATERTHAN": ">",
     "COMPARE_GREATERTHANOREQUALTO": ">=",
 }  # fmt: skip
-TEXT: Final = "(VARCHAR|UNKNOWN|NULL)"
-"""Matches the types of an operand that can be text."""
 
 
 def reject(message: str) -> Callable[[Call], None]:
@@ -43,7 +42,7 @@ def flatten_texts(call: Call, number: int) -> str:
 def flatten_operand(call: Call, number: int) -> str:
     """Return a template for all elements of an operand that is an array with any number of dimensions."""
     elements = f"${number}"
-    for _ in range(call.types[number - 1].count("[") - 1):
+    for _ in range(call.types[number - 1].dimensions - 1):
         elements = f"flatten({elements})"
     return elements
 
@@ -62,7 +61,7 @@ def _fold_text(call: Call, operand: Json) -> str | None:
         parts = [_fold_text(call, part) for part in get_arguments(operand)]
         return None if None in parts else "".join(filter(None, parts))
     is_pending = operand["class"] == "PARAMETER" and call.draft.purpose is Purpose.DESCRIBE
-    is_null = call.rewriter.types.find(operand) == "NULL"
+    is_null = call.rewriter.types.find(operand) in NULL_TYPE
     return "" if is_pending or is_null else read_text(operand, call.draft.inputs)
 
 

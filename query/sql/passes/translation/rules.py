@@ -12,6 +12,7 @@ from typing import Final, NamedTuple, cast
 
 from store.errors import InvalidQueryError
 
+from ...analysis.types import SqlType
 from ...binding.postgres.result_names import is_extract
 from ...syntax.constant_times import get_arguments, read_number, read_text
 from ...syntax.expressions import (
@@ -27,6 +28,7 @@ from ...syntax.expressions import (
 from ...syntax.syntax_tree import Json, fold_name, get_node, get_nodes, get_root, get_text, walk
 from ..draft import Draft
 from .expression_types import ExpressionTypes
+from .signatures import Signature
 
 POSTGRESQL: Final = (True,)
 DUCKDB: Final = (False,)
@@ -46,12 +48,12 @@ _TYPE_ALIASES: Final = {
 class Rule:
     """A rewrite of functions, operators, types of nodes and casts such as `::VARCHAR`, with spaces between `names`.
 
-    `types` is a pattern for the operands' types with spaces between them, or the number of operands, or None for any.
+    `types` is a signature of the operands' types, or the number of operands, or None for any.
     `action` is a template for `Call.fill`, or returns one, or an expression, or None to leave the call to later rules.
     """
 
     names: str
-    types: str | int | None
+    types: Signature | int | None
     action: "str | Callable[[Call], str | Json | None]"
     dialects: Sequence[bool] = POSTGRESQL
 
@@ -66,8 +68,12 @@ class Call(NamedTuple):
     rewriter: "Rewriter"
 
     @property
-    def types(self) -> list[str]:
-        return [*map(self.rewriter.types.find_name, self.operands)]
+    def types(self) -> list[SqlType]:
+        return [*map(self.rewriter.types.find, self.operands)]
+
+    @property
+    def type_names(self) -> list[str]:
+        return [kind.name for kind in self.types]
 
     def read_text(self, operand: Json) -> str | None:
         """Return the value of a text literal or parameter. A rule must not treat the two differently."""
@@ -142,8 +148,8 @@ class Rewriter:
         self.types.calls[id(node)] = (node, "extract" if is_extract(node) else call.name, call.operands, queries)
         for rule in self._rules.get((self._is_postgresql, call.name), ()):
             types, action = rule.types, rule.action
-            is_typed = isinstance(types, str)
-            if not (re.fullmatch(types, " ".join(call.types)) if is_typed else types in {None, len(call.operands)}):
+            applies = types.matches(call.types) if isinstance(types, Signature) else types in {None, len(call.operands)}
+            if not applies:
                 continue
             if (result := action if isinstance(action, str) else action(call)) is not None:
                 result = call.fill(result) if isinstance(result, str) else result

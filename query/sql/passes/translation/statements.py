@@ -40,6 +40,7 @@ from .expression_types import ExpressionTypes
 from .parameters import add_inference
 from .range_frames import type_range_frames
 from .rules import Call, Rewriter, Rule, copy_repeats, index_rules
+from .signatures import ARRAYS, DECIMAL, HUGEINT, INEXACT_NUMERICS, UNRESOLVED, UNTYPED
 from .whole_parameters import restore_integers
 
 _NUMERICS: Final = ("NUMERIC", "DECIMAL", "HUGEINT", "DIGITS")
@@ -50,9 +51,9 @@ _OTHERS: Final = {"VARCHAR": "text", "BLOB": "bytea", "NULL": "unknown"}
 
 
 def _name_type(call: Call) -> str:
-    kind, bracket, _ = call.types[0].partition("[")
+    kind, brackets = call.types[0].base_name, "[]" if call.types[0] in ARRAYS else ""
     name = (_LABELS | _OTHERS).get(kind) or TYPE_NAMES.get(kind.lower(), kind.lower())
-    return f"'{next((one.sql_name for one in TYPES if one.name == name), name)}{'[]' * len(bracket)}'"
+    return f"'{next((one.sql_name for one in TYPES if one.name == name), name)}{brackets}'"
 
 
 _MODULES: Final = (
@@ -137,15 +138,15 @@ def _reject_json_keys(types: ExpressionTypes) -> None:
         is_set = query.operands and not (keeps_rows(query.node) or query.node.get("union_all"))
         values += query.columns if is_set or {"type": "DISTINCT_MODIFIER"} in get_nodes(query.node, "modifiers") else ()
         values += [one for join in query.joins for one in join.using]
-    if any(types.find(one).startswith("JSON") for one in values):
+    if any(types.find(one).base_name == "JSON" for one in values):
         raise InvalidQueryError("JSON values cannot be sorted, grouped or made distinct. Use ->>, or cast to text.")
 
 
 def _reject_rounded_recursion(types: ExpressionTypes) -> None:
     for query in (one for one in types.draft.binding.queries if "cte_name" in one.node):
         for first, later in zip(*(one.columns for one in query.operands), strict=False):
-            is_finer = types.find(later) in {"NUMERIC", "DIGITS"} or types.find_scale(later) > types.find_scale(first)
-            if is_finer and types.find_name(first) in {"DECIMAL", "HUGEINT"}:
+            is_finer = types.find(later) in INEXACT_NUMERICS or types.find(later).scale > types.find(first).scale
+            if is_finer and types.find(first) in DECIMAL | HUGEINT:
                 raise InvalidQueryError("A recursive query would round a numeric. Cast both parts to double precision.")
 
 
@@ -153,7 +154,7 @@ def _cast_united_literals(types: ExpressionTypes) -> bool:
     """Give each text literal and untyped parameter in a set operation the type of the other operands."""
     columns = [one for query in types.draft.binding.queries if query.operands for one in query.columns]
     items = [(one.expression, column) for column in columns for one in column.inputs if one.expression]
-    literals = [(one, types.find_name(column)) for one, column in items if _is_untyped(one, types)]
+    literals = [(one, types.find(column).name) for one, column in items if _is_untyped(one, types)]
     for one, kind in literals:
         if kind.isalpha() and kind not in {"VARCHAR", "UNKNOWN", "NULL", "STRUCT", "MAP"}:
             wrap(one, partial(make_cast, type_name="DOUBLE" if kind in _NUMERICS else kind))
@@ -161,12 +162,12 @@ def _cast_united_literals(types: ExpressionTypes) -> bool:
 
 
 def _is_untyped(item: Json, types: ExpressionTypes) -> bool:
-    return get_string(item) is not None or (item["class"] == "PARAMETER" and types.find(item) in {"NULL", "UNKNOWN"})
+    return get_string(item) is not None or (item["class"] == "PARAMETER" and types.find(item) in UNTYPED)
 
 
 def _label(column: Column, types: ExpressionTypes) -> Label:
     row_values.reject_row(types.draft, item := column.expression or {})
-    kind = types.find_name(item if item and types.find(column) == "?" and not types.draft.listings else column)
+    kind = types.find(item if item and types.find(column) in UNRESOLVED and not types.draft.listings else column).name
     if kind == "TIMETZ":
         raise InvalidQueryError("A time of day with a zone cannot be returned. Cast it to text.")
     label = ARRAY if kind.endswith("[]") else _LABELS.get(kind, "")

@@ -85,7 +85,7 @@ def convert_twelve_hours(kind: str, template: str) -> str:
 def _find_target_type(call: Call, position: int) -> str | None:
     if call.name.startswith("::"):
         return call.name.removeprefix("::")
-    kind = next((name for name in SPELLINGS if name in call.types), None)
+    kind = next((name for name in SPELLINGS if name in call.type_names), None)
     is_step = (call.name, position) in {("time_bucket", 0), ("generate_series", 2)}
     if kind is not None and (is_step or call.name == "+"):
         return "INTERVAL"

@@ -5,7 +5,6 @@ DuckDB would round the result beyond 2^53. So the parameter becomes an integer a
 and decimals. That integer has 128 bits, because a double would not have overflowed at 2^63 either.
 """
 
-import re
 from functools import partial
 from typing import Final
 
@@ -13,9 +12,10 @@ from ...binding.bindings import Column
 from ...syntax.expressions import make_cast, replace_node, wrap
 from ...syntax.syntax_tree import Json, get_text
 from ..draft import Draft
-from .expression_types import INTEGER, ExpressionTypes
+from .expression_types import ExpressionTypes
 from .rule_actions import guard
 from .rules import Call, Rewriter
+from .signatures import DECIMAL, DOUBLE, HUGEINT, INTEGERS, NULL_TYPE, takes, takes_some
 
 _EXACT_MAX: Final = 2**53
 _ARITHMETIC: Final = frozenset(("+", "-", "*", "%", "//", "mod"))
@@ -24,8 +24,8 @@ _KEEPING_WHOLE: Final = _ARITHMETIC | {
     "min", "max", "sum",
 }  # fmt: skip
 """The expressions whose value is whole if their operands are. The empty name stands for a column."""
-_WHOLE: Final = re.compile(f"{INTEGER}|HUGEINT")
-_WHOLE_OR_TRACED: Final = re.compile(f"{_WHOLE.pattern}|NULL|DOUBLE|DECIMAL")
+_WHOLE: Final = INTEGERS | HUGEINT
+_WHOLE_BUT_FOR_DOUBLES: Final = takes_some(DOUBLE) & takes(rest=_WHOLE | NULL_TYPE | DOUBLE | DECIMAL)
 _ADVICE: Final = (
     "A parameter beyond 2^53 was bound as a double, and may have been rounded. Cast it to bigint or to float8."
 )
@@ -55,7 +55,7 @@ def restore_integers(rewriter: Rewriter) -> bool:
         uses = _find_uses(node, types, wholes)
         if all(abs(wholes[get_text(use, "identifier")]) < _EXACT_MAX for use in uses):
             exact_uses |= {id(use): use for use in uses}
-        elif any(_WHOLE.fullmatch(types.find_name(operand)) for operand in operands):
+        elif any(types.find(operand) in _WHOLE for operand in operands):
             doubtful_calls.append(Call(node, name, [*operands], types.draft, rewriter))
 
     for use in exact_uses.values():
@@ -81,12 +81,12 @@ def _make_rounding_test(call: Call) -> str:
 def _find_uses(call: Json, types: ExpressionTypes, wholes: dict[str, float]) -> list[Json]:
     """Return the uses of the parameters in a call, if they are the only reason why its result is a double."""
     uses: list[Json] = []
-    for value, name in types.trace([call], "DOUBLE", "::.*"):
+    for value, name in types.trace([call], DOUBLE, "::.*"):
         if not isinstance(value, Column) and get_text(value, "identifier") in wholes:
             uses.append(value)
             continue
-        kinds = [types.find_name(operand) for operand in types.list_inputs(value)]
-        is_whole = name in _KEEPING_WHOLE and "DOUBLE" in kinds and all(map(_WHOLE_OR_TRACED.fullmatch, kinds))
+        kinds = [types.find(operand) for operand in types.list_inputs(value)]
+        is_whole = name in _KEEPING_WHOLE and _WHOLE_BUT_FOR_DOUBLES.matches(kinds)
         if not is_whole:
             return []
     return uses
