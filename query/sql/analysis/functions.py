@@ -110,6 +110,10 @@ class Trait(Flag):
     TEXT_RESULT = auto()
     BYTES_RESULT = auto()
     COUNT_RESULT = auto()
+    LIST_RESULT = auto()
+    """It returns a list of its sources or of their elements, although its flow does not say so."""
+    REDUCES = auto()
+    """It makes one value of a list, with a lambda or with the aggregate that its second argument names."""
 
 
 class Function(NamedTuple):
@@ -166,7 +170,8 @@ FUNCTIONS: Final = (
         " regr_slope stddev_pop stddev_samp=stddev var_pop var_samp=variance",
         Trait.AGGREGATE | Trait.ARITHMETIC | Trait.SKIPS_NULLS,
     ),
-    Function("approx_top_k histogram_exact", Trait.AGGREGATE | Trait.EDITS),
+    Function("approx_top_k", Trait.AGGREGATE | Trait.EDITS | Trait.LIST_RESULT),
+    Function("histogram_exact", Trait.AGGREGATE | Trait.EDITS),
     Function(
         "string_agg=group_concat=listagg",
         Trait.AGGREGATE
@@ -193,12 +198,15 @@ FUNCTIONS: Final = (
     Function("first_value last_value nth_value", Trait.ANY_TYPE | Trait.ORDER_SENSITIVE, Flow.RETURNS),
     Function("nullif", Trait.ANY_TYPE | Trait.UNIFIES, Flow.RETURNS),
     # Lists and structs.
-    Function("array_append array_prepend flatten list_append list_prepend", Trait.NONE, Flow.CONTAINS, Sources.ALL),
     Function(
-        "list_aggregate=aggregate=array_aggr=array_aggregate=list_aggr list_grade_up=array_grade_up=grade_up",
-        Trait.ORDERS_FIRST,
+        "array_append array_prepend flatten list_append list_prepend", Trait.LIST_RESULT, Flow.CONTAINS, Sources.ALL
+    ),
+    Function(
+        "list_aggregate=aggregate=array_aggr=array_aggregate=list_aggr",
+        Trait.ORDERS_FIRST | Trait.REDUCES,
         Flow.CONTAINS,
     ),
+    Function("list_grade_up=array_grade_up=grade_up", Trait.ORDERS_FIRST, Flow.CONTAINS),
     Function("list_first list_last", Trait.ANY_TYPE, Flow.EXTRACTS),
     Function(
         "array_extract list_extract=list_element", Trait.ANY_TYPE | Trait.EDITS | Trait.LIST_OR_TEXT, Flow.EXTRACTS
@@ -218,11 +226,8 @@ FUNCTIONS: Final = (
     Function("list_select=array_select list_where=array_where", Trait.EDITS, Flow.KEEPS),
     Function("list_reverse_sort=array_reverse_sort list_sort=array_sort", Trait.ORDERS_FIRST, Flow.KEEPS),
     Function("array_value list_value=list_pack", Trait.ANY_TYPE, Flow.LISTS, Sources.ALL),
-    Function(
-        "list_reduce=array_reduce=reduce list_transform=apply=array_apply=array_transform=list_apply",
-        Trait.NONE,
-        Flow.MAPS,
-    ),
+    Function("list_reduce=array_reduce=reduce", Trait.REDUCES, Flow.MAPS),
+    Function("list_transform=apply=array_apply=array_transform=list_apply", Trait.NONE, Flow.MAPS),
     Function("row", Trait.ANY_TYPE, Flow.PACKS, Sources.ALL),
     Function("struct_pack", Trait.ANY_TYPE | Trait.NAMES_ARGUMENTS | Trait.READS_SPELLING, Flow.PACKS, Sources.ALL),
     # Arithmetic.
@@ -294,9 +299,14 @@ FUNCTIONS: Final = (
     ),
     # Others.
     Function(
-        "array_push_back array_push_front list_intersect=array_intersect list_resize=array_resize list_zip=array_zip"
-        " map map_concat map_entries map_extract=element_at map_extract_value map_from_entries map_keys map_to_pg_oid"
-        " map_type_id_to_pg_oid map_values path_join remap_struct switch union_extract",
+        "array_push_back array_push_front list_intersect=array_intersect list_resize=array_resize",
+        Trait.EDITS | Trait.LIST_RESULT,
+        sources=Sources.ALL,
+    ),
+    Function(
+        "list_zip=array_zip map map_concat map_entries map_extract=element_at map_extract_value"
+        " map_from_entries map_keys map_to_pg_oid map_type_id_to_pg_oid map_values path_join remap_struct switch"
+        " union_extract",
         Trait.EDITS,
         sources=Sources.ALL,
     ),

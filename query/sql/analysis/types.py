@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import lru_cache
 from typing import Final, cast
@@ -249,7 +249,25 @@ class TypeFinder:
             case Flow.EXTRACTS:
                 return self._derive_extraction(row, operands)
             case _:
-                return _UNKNOWN
+                return self._derive_marks(call, row, operands)
+
+    def _derive_marks(self, call: Json, row: Function, operands: Sequence[Value]) -> SqlType:
+        """Follow JSON text through a call whose type the form does not show."""
+        if row.flow is Flow.MAPS:
+            bodies = [get_node(argument, "expr") for argument in get_arguments(call) if "lhs" in argument]
+            value = SqlType(Kind.UNKNOWN, json_columns=_list_json_columns(map(self.find, bodies)))
+            return value if Trait.REDUCES in row.traits else SqlType(Kind.UNKNOWN, element=value)
+        if Trait.REDUCES in row.traits:
+            return self._derive_reduction(operands)
+        if Trait.LIST_RESULT in row.traits:
+            return _keep_marks([self.find(source) for source in row.sources.select(operands)], is_list=True)
+        return _UNKNOWN
+
+    def _derive_reduction(self, operands: Sequence[Value]) -> SqlType:
+        """Derive the type of a call that names an aggregate, as in `list_aggregate(tags, 'max')`."""
+        names = [get_string(operand) for operand in operands[1:2] if not isinstance(operand, Column)]
+        returns_element = get_row({"function_name": names[0] if names else None}).flow is Flow.RETURNS
+        return _keep_marks([self.find(operands[0])], is_list=False) if returns_element else _UNKNOWN
 
     def _derive_concatenation(self, operands: Sequence[Value]) -> SqlType:
         kinds = {self.find_kind(operand) for operand in operands}
@@ -275,8 +293,15 @@ class TypeFinder:
         kept = self._choose(operands)
         return kept if kept.kind is Kind.LIST else _UNKNOWN
 
-    def _choose(self, choices: Iterable[Value]) -> SqlType:
-        return _unify([self.find(choice) for choice in choices])
+    def _choose(self, choices: Sequence[Value]) -> SqlType:
+        chosen = _unify([self.find(choice) for choice in choices])
+        if chosen.json_columns and any(map(self._is_plain_text, choices)):
+            return replace(chosen, json_columns=())  # As in `coalesce(tags, '')`, the statement means text.
+        return chosen
+
+    def _is_plain_text(self, value: Value) -> bool:
+        text = None if isinstance(value, Column) else read_text(value, self._inputs)
+        return text is not None and not text.lstrip().startswith(("[", "{"))
 
 
 def _find_literal_type(constant: Json) -> SqlType:
@@ -302,8 +327,16 @@ def _find_value_type(value: object) -> SqlType:
     return _BLOB if isinstance(value, bytes) else _OTHER
 
 
+def _keep_marks(sources: Sequence[SqlType], *, is_list: bool) -> SqlType:
+    """Return the unknown type of a value, or of a list of values, that come from the sources or their elements."""
+    values = [source.element or source for source in sources]
+    values = [value.element or value for value in values]  # `flatten` takes a list of lists.
+    value = SqlType(Kind.UNKNOWN, json_columns=_list_json_columns(values))
+    return SqlType(Kind.UNKNOWN, element=value) if is_list else value
+
+
 def _extract(container: SqlType, member: str | None) -> SqlType:
-    if container.kind is Kind.LIST:
+    if container.kind is Kind.LIST or container.element is not None:
         return container.element or _UNKNOWN
     return container.members.get(fold_name(member or ""), _UNKNOWN)
 

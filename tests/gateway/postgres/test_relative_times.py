@@ -121,6 +121,23 @@ async def test_parameters_with_declared_types_accept_them(tmp_path):
 
 
 @pytest.mark.system
+async def test_they_pass_a_cast_to_text_and_keep_their_time_beside_a_date(tmp_path):
+    async with serve(tmp_path) as served, await served.connect(options=POSTGRESQL) as connection:
+        for condition, parameters in (
+            ("%s::text::date = current_date", ["today"]),
+            ("'now'::text::date = current_date", None),
+            ("%s::text::interval = interval '1 hour'", ["PT1H"]),
+            ("'P1D'::text::interval = interval '1 day'", None),
+            ("age('tomorrow 10:00', current_date) = interval '1 day 10 hours'", None),
+            ("CASE WHEN true THEN NULL ELSE current_date END IS NULL", None),
+        ):
+            cursor = await connection.execute(f"SELECT {condition}", parameters)
+            assert await cursor.fetchall() == [(True,)], condition
+        cursor = await connection.execute("SELECT CASE WHEN true THEN NULL ELSE current_date END")
+        assert await cursor.fetchall() == [(None,)]
+
+
+@pytest.mark.system
 async def test_views_and_the_dialect_duckdb_reject_them(tmp_path):
     create = "CREATE MATERIALIZED VIEW v AS SELECT _ts, s FROM e WHERE "
     async with serve(tmp_path) as served, await served.connect(options=POSTGRESQL) as connection:

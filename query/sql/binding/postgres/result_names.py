@@ -27,6 +27,7 @@ _POSTGRESQL_CALLS: Final = _CALLS | {
     **dict.fromkeys([*UNITS_US, *UNITS_MONTHS], "interval"),
     **dict.fromkeys(("like_escape", "ilike_escape", "not_like_escape", "not_ilike_escape"), ""),
 }  # fmt: skip
+_CLOCK_KEYWORDS: Final = frozenset(("current_date", "current_time", "current_timestamp", "localtime", "localtimestamp"))
 TYPE_NAMES: Final = {
     "integer": "int4", "bigint": "int8", "smallint": "int2", "double": "float8", "float": "float4", "boolean": "bool",
     "decimal": "numeric", "timestamp with time zone": "timestamptz",
@@ -48,7 +49,9 @@ def name_results(tree: Json, *, is_postgresql: bool, may_hide: bool = False) -> 
         clauses = [select.get(one) for one in ("select_list", "where_clause", "having", "qualify") if items]
         used = {path[0].lower() for node in walk(clauses) if (path := get_path(node))}
         for item, name in items:
-            if may_hide or name.lower() not in used:
+            # DuckDB parses `current_date` as a name, and an item must not refer to its own alias.
+            hides_keyword = name in _CLOCK_KEYWORDS and item["class"] == "CASE"
+            if not hides_keyword and (may_hide or name.lower() not in used):
                 item["alias"], is_changed = name, True
     return is_changed
 

@@ -4,8 +4,11 @@ from functools import partial
 
 from store.errors import InvalidQueryError
 
+from ...analysis.lineage import TEXT_TYPES
+from ...syntax.constant_times import get_cast_type
 from ...syntax.expressions import make_cast, replace_node, wrap
 from ...syntax.relative_times import NOW, RelativeTime, parse_relative_time
+from ...syntax.syntax_tree import Json, get_node
 from ...syntax.time_spellings import SPELLINGS, TWELVE_HOURS, respell_time
 from ..draft import Purpose
 from ..local_times import replace_text
@@ -14,7 +17,7 @@ from .rules import Call
 
 def respell_constants(call: Call) -> None:
     """Respell the literals and parameters that a call converts to a time or an interval."""
-    for position, operand in enumerate(call.operands):
+    for position, operand in enumerate(_list_operands(call)):
         text = call.read_text(operand)
         if not text or all(respell_time(text, kind) == text for kind in ("TIMESTAMP", "TIME", "INTERVAL")):
             continue
@@ -29,7 +32,7 @@ def respell_constants(call: Call) -> None:
 
 def replace_relative_times(call: Call) -> str | None:
     """Compute 'now', 'today' and the like from `now()`, so that no plan or template holds a time that goes stale."""
-    for position, operand in enumerate(call.operands):
+    for position, operand in enumerate(_list_operands(call)):
         relative = parse_relative_time(call.read_text(operand) or "")
         kind = None if relative is None else _find_target_type(call, position)
         template = None if relative is None or kind is None else _spell_relative_time(relative, kind)
@@ -82,6 +85,12 @@ def convert_twelve_hours(kind: str, template: str) -> str:
     return f"CASE WHEN regexp_full_match($1, '{TWELVE_HOURS}') THEN {text}::{kind} ELSE {template} END"
 
 
+def _list_operands(call: Call) -> list[Json]:
+    """Look through the first cast of `$1::text::date`, with which the users of asyncpg pass a time as a string."""
+    is_cast_of_cast = call.name.startswith("::") and get_cast_type(call.operands[0]) in TEXT_TYPES
+    return [get_node(call.operands[0], "child")] if is_cast_of_cast else call.operands
+
+
 def _find_target_type(call: Call, position: int) -> str | None:
     if call.name.startswith("::"):
         return call.name.removeprefix("::")
@@ -89,4 +98,6 @@ def _find_target_type(call: Call, position: int) -> str | None:
     is_step = (call.name, position) in {("time_bucket", 0), ("generate_series", 2)}
     if kind is not None and (is_step or call.name == "+"):
         return "INTERVAL"
+    if kind == "DATE" and call.name in {"age", "generate_series"}:
+        return "TIMESTAMPTZ"  # PostgreSQL has these functions only for timestamps.
     return kind

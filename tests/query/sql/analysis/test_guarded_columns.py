@@ -127,6 +127,19 @@ async def test_a_list_of_json_texts_is_a_real_list(tmp_path):
                 assert await find_verdict(node, text) == [(expected,)], text
 
 
+async def test_json_text_is_found_behind_the_functions_whose_shape_depends_on_their_arguments(tmp_path):
+    async with view_node(tmp_path) as node:
+        await write_events(node)
+        lists = (
+            "approx_top_k(labels, 1)", "list_transform(list(labels), lambda e: e)", "flatten([list(labels)])",
+            "list_append(list(labels), NULL)", "list_resize(list(labels), 2)", "array_push_back(list(labels), NULL)",
+        )  # fmt: skip
+        for value in ("list_aggregate(list(labels), 'max')", *(f"{expression}[1]" for expression in lists)):
+            assert await find_verdict(node, f"SELECT len({value}) FROM events") == ["JSON text"], value
+        for expression in (*lists, "list_transform([max(labels)], lambda e: [e])[1]", "coalesce(max(labels), '')"):
+            assert await find_verdict(node, f"SELECT len({expression}) > 0 FROM events") == [(True,)], expression
+
+
 async def test_a_long_chain_of_ctes_is_no_error(tmp_path):
     ctes = [f"c{number + 1} AS (SELECT coalesce(v, []) AS v FROM c{number})" for number in range(160)]
     text = f"WITH c0 AS (SELECT [n] AS v FROM events), {', '.join(ctes)} SELECT max(len(v)) FROM c160"
