@@ -1,14 +1,34 @@
-"""The API that erases a key from a topic, and its progress reports."""
+"""The API that erases a key or deletes a time range from a topic, and its progress reports."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
+from store.model.events import TimeRange
 from store.records.erasure_ledger import LedgerEntry
+from store.records.erasures import Scope
 
 from .sources import SourceStatus
+
+DELETION_MIN_FORMAT: Final = 11
+SPLIT_PLACEHOLDERS_MAX: Final = 4_000_000
+"""Each event that is removed from a split leaves a placeholder, and a reader of a view loads all those of a split."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Deletion:
+    """The records of a topic that have a timestamp in `span`, and an offset below their partition's `end_offsets`.
+
+    With `keys`, only the records that have one of them match. `record_count` is the number of the matching records.
+    """
+
+    topic_id: bytes
+    span: TimeRange
+    keys: Sequence[bytes] | None
+    end_offsets: Sequence[int]
+    record_count: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +83,8 @@ class ErasureDescription:
     The progress includes the materialized views that the erasure continues into. `is_unpropagated` means that its
     request is still hiding the key in them, or has failed. Only `erase` sets the `dependents`, and the `escaped_ids` of
     any further erasure for the escaped key.
+
+    The deletion of a time range has a `scope`.
     """
 
     erasure_id: str
@@ -80,6 +102,7 @@ class ErasureDescription:
     dependents: Sequence[DependentView] = ()
     escaped_ids: Sequence[str] = ()
     awaits_unreachable: bool = False
+    scope: Scope | None = None
 
     @property
     def ids(self) -> list[str]:
@@ -87,7 +110,29 @@ class ErasureDescription:
 
 
 class ErasuresApi(Protocol):
-    """Erasure of all records with a given key from a topic."""
+    """Erasure of all records with a given key from a topic, and deletion of a time range."""
+
+    async def delete_range(self, name: str, deletion: Deletion) -> list[str]:
+        """Hide the records at once, and start deleting them from all disks. Repeating this deletes no more.
+
+        Return the id for each key, or the only one, under which `list_erasures` reports the progress. The caller has
+        checked that the topic and the size allow a deletion (`sharding.services.deletions`).
+
+        Raises UnknownTopicError, InvalidRequestError, NotLeaderError, or OverloadedError if too many erasures are
+        running.
+        """
+        ...
+
+    def get_deletion_number(self, topic_id: bytes) -> int:
+        """Return the number of a topic's latest deletion in this node's catalog, or 0 if it has none."""
+        ...
+
+    def list_deletions(self, topic_id: bytes, after: int = 0) -> list[LedgerEntry]:
+        """Return a topic's deletions after an entry's number, oldest first, as this node's catalog has them.
+
+        An entry gets a new number when its range is deleted again, and when its first request has hidden the records.
+        """
+        ...
 
     async def erase(self, name: str, key: bytes, *, spelling_of: bytes | None = None) -> ErasureDescription:
         """Hide a topic's existing records with this key at once, and start deleting them from all disks.

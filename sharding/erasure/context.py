@@ -11,7 +11,7 @@ import anyio.to_thread
 
 from store.jobs.erasure_search_job import ErasureHit, SearchJob
 from store.records.erasure_ledger import LEDGER_MIN_FORMAT, LedgerEntry
-from store.records.erasures import Erasure
+from store.records.erasures import Erasure, cover_times, may_overlap
 from store.runs.manifest import ManifestKey, RunDescription, SplitManifest
 
 from ..cluster.cluster import Cluster
@@ -114,6 +114,24 @@ class ErasureContext:
         size_bytes = await anyio.to_thread.run_sync(lambda: sum(path.stat().st_size for path in paths))
         hits = await self.packer.search(job, size_bytes)
         return {path: [one for one in hits if one.path == str(path.absolute())] for path in paths}
+
+    async def search_runs(
+        self, topic_id: bytes, erased: Erasures, paths: Sequence[Path]
+    ) -> dict[Path, Sequence[ErasureHit]]:
+        """Return the hits in each run or exported file. A published run outside the erasures' times is not read."""
+        span = cover_times(erased)
+        outside = {
+            (manifest.number, run.name)
+            for manifest in self.list_published(topic_id)
+            for run in manifest.runs
+            if not may_overlap(span, run.first_ms, run.last_ms)
+        }
+        searched = [path for path in paths if outside.isdisjoint(self.name_runs([path]))]
+        hits: dict[Path, Sequence[ErasureHit]] = dict.fromkeys(paths, ())
+        if searched:
+            job = SearchJob(erased=erased, runs=[str(path.absolute()) for path in searched])
+            hits |= await self.search_files(job, searched)
+        return hits
 
     def name_runs(self, paths: Iterable[Path]) -> list[RunName]:
         """Return the names of the runs among `paths`, which may also have exported files."""

@@ -1,22 +1,26 @@
-"""Erasure requests: starts the erasure of a key in all partitions of a topic, and reports each node's progress.
+"""Erasure requests: starts the erasure of a key or the deletion of a time range, and reports each node's progress.
 
 An erasure continues into materialized views with the same salt, so it has the same id there. Each is erased after its
-source, which fences the steps that have read the key (`ShardStepWriter`).
+source, which fences the steps that have read the key (`ShardStepWriter`). A deletion does not continue there,
+because a view finds it in its source's ledger.
 """
 
 import asyncio
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import zip_longest
 from random import Random
 from typing import Final, cast
+
+import msgspec
 
 from store.model.events import TIMESTAMP_MS_MIN
 from store.records.erasure_ledger import LEDGER_KEYS_MAX, LEDGER_MIN_FORMAT, LedgerEntry, Propagation
 from store.records.erasures import SALT_BYTES, Erasure, compute_digest
 
 from ..api.backups import PLACEHOLDER_KEY_PREFIX, RESTORE_FROM
-from ..api.erasures import DependentView, ErasureDescription
+from ..api.erasures import DELETION_MIN_FORMAT, Deletion, DependentView, ErasureDescription
 from ..api.materialized import MATERIALIZED_MIN_FORMAT
 from ..api.sources import SourcesApi, SourceStatus
 from ..api.topics import OFFSETS_TOPIC
@@ -107,9 +111,57 @@ class ErasureService:
             escaped_ids=[escaped.digest.hex()] if is_escaped else (),
         )
 
+    async def delete_range(self, name: str, deletion: Deletion) -> list[str]:
+        record = self._get_record(name)
+        if record.topic_id != deletion.topic_id:
+            raise InvalidRequestError(f"Topic {name!r} was created again after its records were counted.")
+        if not await self._formats.wait_if_supported(DELETION_MIN_FORMAT):
+            raise InvalidRequestError(
+                f"Deleting a time range needs data format {DELETION_MIN_FORMAT}. Finish upgrading all nodes."
+            )
+        if deletion.span.is_empty or len(deletion.end_offsets) > len(record.shards):
+            raise InvalidRequestError("The time range is empty, or there are more end offsets than partitions.")
+        if deletion.keys is None:
+            erasures = [Erasure.of_range(deletion.span)]
+        else:
+            salt = await self._choose_salt(record)
+            erasures = [Erasure.of_range(deletion.span, key, salt) for key in dict.fromkeys(deletion.keys)]
+        await self._cluster.barrier()
+        for erasure in erasures:
+            await self._delete(record, erasure, deletion.end_offsets, deletion.record_count // len(erasures))
+        await self._cluster.barrier()
+        return [erasure.digest.hex() for erasure in erasures]
+
+    async def _delete(self, record: TopicRecord, erasure: Erasure, ends: Sequence[int], record_count: int) -> None:
+        """Hide the records of one deletion. The ledger announces it first, so that no view lacks its warning."""
+        known = self._cluster.catalog.get_ledger(record.topic_id).entries.get(erasure.digest)
+        known_ends = () if known is None else known.end_offsets
+        if all(end <= known_end for end, known_end in zip_longest(ends, known_ends, fillvalue=0)):
+            return  # An entry gets its ends after the records are hidden. A new number would mark the views again.
+        now_ms = self._times.read_erasure_ms(record)
+        entry = msgspec.structs.replace(LedgerEntry.of(erasure, now_ms), record_count=record_count)
+        await self._record(record.topic_id, [entry])
+        hidden_ends = await self._submit_erasures(record, [erasure.with_end_offset(end) for end in ends])
+        await self._record(record.topic_id, [LedgerEntry.of(erasure, now_ms, hidden_ends)])
+
+    def get_deletion_number(self, topic_id: bytes) -> int:
+        ledger = self._cluster.catalog.ledgers.get(topic_id)
+        return 0 if ledger is None else ledger.deletion_number
+
+    def list_deletions(self, topic_id: bytes, after: int = 0) -> list[LedgerEntry]:
+        return self._cluster.catalog.get_ledger(topic_id).list_deletions(after)
+
     async def _hide(self, record: TopicRecord, erasure: Erasure, now_ms: int) -> None:
+        ends = await self._submit_erasures(record, [erasure] * len(record.shards))
+        await self._record(record.topic_id, [LedgerEntry.of(erasure, now_ms, ends)])
+
+    async def _submit_erasures(self, record: TopicRecord, by_partition: Sequence[Erasure]) -> list[int]:
+        """Open an erasure in each partition, and return their end offsets."""
         is_counted = self._formats.may_use(RESTORE_FROM)
-        commands = [Erase(record.topic_id, one, erasure, is_counted=is_counted) for one in range(len(record.shards))]
+        commands = [
+            Erase(record.topic_id, partition, erasure, is_counted=is_counted)
+            for partition, erasure in enumerate(by_partition)
+        ]
         ends = await asyncio.gather(
             *(self._cluster.router.submit(record.shards[one.partition], one, may_repeat=True) for one in commands)
         )
@@ -121,7 +173,7 @@ class ErasureService:
                 " have ended. An erasure stays open while a node that may have the records is down: start that"
                 " node, or unregister it."
             )
-        await self._record(record.topic_id, [LedgerEntry.of(erasure, now_ms, cast("list[int]", ends))])
+        return cast("list[int]", ends)
 
     async def _start_propagation(self, record: TopicRecord, erasure: Erasure, key: bytes) -> tuple[Propagation, ...]:
         """Record this request's propagation. Also return those of the failed requests that it repeats."""
@@ -206,7 +258,7 @@ class ErasureService:
         open_erasures = [one for one in erasures if not one.is_over or one.awaits_unreachable]
         if open_erasures:
             raise OpenErasureError(
-                f"Topic {record.name!r} cannot become a stream while records are being erased from it."
+                f"Topic {record.name!r} cannot become a stream while records are being erased or deleted from it."
                 f" {describe_wait(open_erasures)} Repeat this when the erasure has ended."
             )
         return number

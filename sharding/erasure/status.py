@@ -145,6 +145,7 @@ def describe(
         is_over=is_over,
         nodes=nodes,
         awaits_unreachable=awaits_unreachable,
+        scope=next((one.erasure.scope for one in chain.from_iterable(entries.values())), None),
     )
 
 

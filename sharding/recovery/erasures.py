@@ -51,7 +51,12 @@ def extend_foreign(
         ends = [*entry.end_offsets, *[0] * (len(topic.partitions) - len(entry.end_offsets))]
         for index, partition in enumerate(topic.partitions):
             last_ms = partition.shard.state.clocks.last_ms
-            if last_ms is not None and last_ms + CLOCK_MS + AHEAD_MS_MAX < entry.time_ms <= now_ms:
+            # The ends of a deletion are those of its count, which may long precede its time.
+            if (
+                entry.scope is None
+                and last_ms is not None
+                and last_ms + CLOCK_MS + AHEAD_MS_MAX < entry.time_ms <= now_ms
+            ):
                 ends[index] = max(ends[index], topic.log_ends.get(index, 0))
         short_count += any(end < one.end_offset for end, one in zip(ends, topic.partitions, strict=False))
         entries.append(LedgerEntry.of(entry.to_erasure(0), entry.time_ms, ends))

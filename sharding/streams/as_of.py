@@ -97,7 +97,9 @@ def hash_removals(starts: Sequence[int], erased: Sequence[Erasure], removed_coun
     """Return the removal checksum. `starts` has each partition's DeleteRecords offset and number of lost offsets."""
     if not any(starts) and not erased and not removed_count:
         return 0
-    return crc32(msgspec.msgpack.encode((starts, erased, removed_count))) or 1
+    # Tokens of data format 10 cover these fields. The digest includes a deletion's scope.
+    fields = [(one.salt, one.check, one.digest, one.end_offset) for one in erased]
+    return crc32(msgspec.msgpack.encode((starts, fields, removed_count))) or 1
 
 
 def check_snapshot(

@@ -11,6 +11,7 @@ from ..model import summaries as aggregates
 from ..model.block_merge import take_rows
 from ..model.blocks import Block, BoolArray, Int32Array, Int64Array
 from ..model.events import ALL_TIME, Record, TimeRange
+from ..model.sorted_sets import mask_members
 from ..model.sources import Source, get_lateness
 from ..model.summaries import Summary
 from ..model.ticks import Tick
@@ -56,7 +57,7 @@ class FilteredSource:
         """Return a mask of the events of a block of the unfiltered source that this source has."""
         is_visible = block.offsets >= self._first_offsets[block.partitions]
         for partition, offsets in self._erased.items():
-            is_visible &= (block.partitions != partition) | ~np.isin(block.offsets, offsets)
+            is_visible &= (block.partitions != partition) | ~mask_members(block.offsets, offsets)
         return is_visible
 
     def classify(self, partitions: Int64Array, firsts: Int64Array, lasts: Int64Array) -> tuple[BoolArray, BoolArray]:

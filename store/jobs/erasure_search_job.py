@@ -9,6 +9,7 @@ It runs again after files have been rewritten, because only the disk's contents 
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 import numpy as np
@@ -16,15 +17,28 @@ import numpy as np
 from ..errors import BatchError, DamagedPackError, DamagedRunError, PackError
 from ..limits.open_files import CachedFile
 from ..model.blocks import Int64Array
-from ..model.events import TIMESTAMP_MS_MIN
+from ..model.events import ALL_TIME, TIMESTAMP_MS_MIN, TimeRange
 from ..packs.reader import PackFile
 from ..records.batches import RecordPositions, read_header, split_batches
-from ..records.erasures import Erasure, erasure_end_offset, join_erasures, parse_if_erasable, select_erasures
+from ..records.erasures import (
+    Erasure,
+    cover_times,
+    erasure_end_offset,
+    join_erasures,
+    may_overlap,
+    parse_if_erasable,
+    select_erasures,
+)
 from ..runs.columns import KEY_COLUMN
 from ..runs.erased_lookup import ErasuresByPartition, match_erasures
-from ..runs.format import arrow_to_column, to_int64
+from ..runs.format import arrow_to_column, extract_keys
+from ..runs.predicate_pushdown import EVENT_KEY_COLUMNS
+from ..runs.timestamp_units import US_PER_MS, in_milliseconds, microsecond_columns
 from .base import WorkerJob
 from .pack_job import PartitionRows
+
+if TYPE_CHECKING:
+    import pyarrow.parquet as pq
 
 
 class SearchJob(WorkerJob, frozen=True, kw_only=True):
@@ -77,7 +91,7 @@ class _HitCollector:
     def add(self, batch: RecordPositions) -> None:
         keys = batch.keys()
         for erasure in select_erasures(self._erasures, keys):
-            if rows := erasure.find_rows(keys, batch.offsets):
+            if rows := erasure.find_rows(keys, batch.offsets, batch.timestamps):
                 self.add_offsets(erasure, batch.offsets[rows])
                 self._greatest_ms = max(self._greatest_ms, int(batch.timestamps[rows].max()))
 
@@ -113,12 +127,13 @@ def _search_log(job: SearchJob) -> Iterator[ErasureHit]:
 
 
 def _search_pack(path: str, job: SearchJob) -> Iterator[ErasureHit]:
-    pack = PackFile(Path(path))
+    pack, span = PackFile(Path(path)), cover_times(job.erased)
     for partition in pack.partitions:
         if erasures := job.erased.get(partition):
             hits, end_offset = _HitCollector(path, partition, erasures), erasure_end_offset(erasures)
             for row in pack.rows(partition):
-                if pack.footer.head(row).first_offset < end_offset:
+                head = pack.footer.head(row)
+                if head.first_offset < end_offset and may_overlap(span, head.least_ms, head.greatest_ms):
                     hits.add_batches(pack.read(row))
             yield from hits.hits(job.counted_until.get(partition))
 
@@ -131,16 +146,25 @@ def _search_run(path: str, erased: ErasuresByPartition) -> Iterator[ErasureHit]:
     hits = {partition: _HitCollector(path, partition, erasures) for partition, erasures in erased.items()}
     try:
         with pq.ParquetFile(path, read_dictionary=[KEY_COLUMN]) as file:
-            for group in range(file.metadata.num_row_groups):
-                rows = file.read_row_group(group, columns=["_partition", "_offset", KEY_COLUMN], use_threads=False)
-                partitions, offsets = (
-                    to_int64(rows.column("_partition")).astype(np.int32),
-                    to_int64(rows.column("_offset")),
-                )
-                keys = arrow_to_column(rows.column(KEY_COLUMN))
-                for partition, erasure, mask in match_erasures(partitions, offsets, keys, erased):
-                    hits[partition].add_offsets(erasure, offsets[mask])
+            for group in _select_row_groups(file.metadata, cover_times(erased)):
+                rows = file.read_row_group(group, columns=[*EVENT_KEY_COLUMNS, KEY_COLUMN], use_threads=False)
+                events, keys = extract_keys(in_milliseconds(rows)), arrow_to_column(rows.column(KEY_COLUMN))
+                for partition, erasure, mask in match_erasures(events, keys, erased):
+                    hits[partition].add_offsets(erasure, events.offsets[mask])
     except pa.ArrowException as error:
         raise DamagedRunError(f"Cannot read run {path}: {error}") from error
     for one in hits.values():
         yield from one.hits()
+
+
+def _select_row_groups(metadata: "pq.FileMetaData", span: TimeRange) -> Iterator[int]:
+    """Yield the row groups that may have events of a time range. `_ts` is the first column of a run."""
+    units_per_ms = US_PER_MS if span != ALL_TIME and "_ts" in microsecond_columns(metadata) else 1
+    for group in range(metadata.num_row_groups):
+        times = metadata.row_group(group).column(0).statistics
+        least, greatest = (None, None) if times is None else (times.min_raw, times.max_raw)
+        has_bounds = isinstance(least, int) and isinstance(greatest, int)
+        if not has_bounds or may_overlap(
+            span, cast("int", least) // units_per_ms, cast("int", greatest) // units_per_ms
+        ):
+            yield group

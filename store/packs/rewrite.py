@@ -16,7 +16,7 @@ from ..errors import BatchError
 from ..limits.job_buffers import scale_buffer
 from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from ..records.batches import BatchHeader, split_batches, time_bounds
-from ..records.erasures import Erasure, ErasureList, erase_from_batches
+from ..records.erasures import Erasure, ErasureList, erase_from_batches, may_overlap
 from .compaction import KEYS_MAX, CompactionPolicy, StoredBatch, compact_batches
 from .format import FRAME_BYTES, NEVER, FrameHeader, decompress_frame
 from .reader import PackFile
@@ -92,16 +92,20 @@ def _join_small_frames(
 
 
 def _erase_from_frames(
-    partition: int, inputs: Sequence[_InputFrame], erasures: Sequence[Erasure], *, level: int
+    partition: int, inputs: Sequence[_InputFrame], erasures: ErasureList, *, level: int
 ) -> Iterator[PackFrame]:
     """Remove erased records frame by frame, so that frames without any are copied unchanged."""
     for frame in inputs:
+        is_whole = frame.from_offset == frame.head.first_offset
+        if is_whole and not may_overlap(erasures.span, frame.head.least_ms, frame.head.greatest_ms):
+            yield _copy_frame(frame)
+            continue
         piece = _read_piece(frame)
         left = erase_from_batches(piece.batch, erasures)
         if left is not piece.batch:
             least_ms, greatest_ms = _time_bounds(left)
             piece = piece._replace(batch=left, least_ms=least_ms, greatest_ms=greatest_ms)
-        elif frame.from_offset == frame.head.first_offset:
+        elif is_whole:
             yield _copy_frame(frame)
             continue
         yield from build_frames(partition, [piece], level=level)

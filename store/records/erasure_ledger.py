@@ -1,7 +1,8 @@
 """A topic's erasure ledger: the durable record of its erasures, for data that returns after they have ended. Pure.
 
-The ledger has one entry per key. Each change gives the entry the next number, so a single number says which erasures
-a file has been searched for. A topic has one salt, so a lookup costs one digest however many keys were erased.
+The ledger has one entry per key, and one per deletion of a time range. Each change gives the entry the next number, so
+a single number says which erasures a file has been searched for. A topic has one salt, so a lookup costs one digest
+however many keys were erased.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,8 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from ..limits.lazy import lazy_property
-from ..model.events import TIMESTAMP_MS_MIN
-from .erasures import DIGEST_BYTES, SALT_BYTES, Erasure, ErasureList, compute_digest, join_erasures
+from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+from .erasures import DIGEST_BYTES, SALT_BYTES, Erasure, ErasureList, Scope, compute_digest, join_erasures
 
 LEDGER_MIN_FORMAT: Final = 8
 LEDGER_KEYS_MAX: Final = 250_000
@@ -26,6 +27,8 @@ class LedgerEntry(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The last erasure of one key. The end offsets are packed, because integers take eight times the memory.
 
     `wrong_ms` is a time that the entry had from a wrong clock. A merge with an older copy does not bring it back.
+
+    A deletion has a `scope`, and the `record_count` of its latest request. Both need data format 11.
     """
 
     salt: bytes
@@ -35,10 +38,13 @@ class LedgerEntry(msgspec.Struct, array_like=True, frozen=True, gc=False):
     packed_ends: bytes
     number: int = 0
     wrong_ms: int = 0
+    scope: Scope | None = None
+    record_count: int = 0
 
     @staticmethod
     def of(erasure: Erasure, time_ms: int, end_offsets: Iterable[int] = ()) -> "LedgerEntry":
-        return LedgerEntry(erasure.salt, erasure.check, erasure.digest, time_ms, _pack(end_offsets))
+        ends = _pack(end_offsets)
+        return LedgerEntry(erasure.salt, erasure.check, erasure.digest, time_ms, ends, scope=erasure.scope)
 
     @property
     def end_offsets(self) -> tuple[int, ...]:
@@ -52,12 +58,15 @@ class LedgerEntry(msgspec.Struct, array_like=True, frozen=True, gc=False):
         except msgspec.DecodeError:
             return False
         are_numbers = 0 <= self.check < 1 << 32 and abs(self.time_ms) < 1 << 63 and 0 <= self.number < 1 << 63
-        are_numbers &= abs(self.wrong_ms) < 1 << 63
+        are_numbers &= abs(self.wrong_ms) < 1 << 63 and 0 <= self.record_count < 1 << 63
+        if self.scope is not None:
+            are_numbers &= TIMESTAMP_MS_MIN <= self.scope.first_ms < self.scope.end_ms <= TIMESTAMP_MS_MAX
         return are_offsets and are_numbers and (len(self.salt), len(self.digest)) == (SALT_BYTES, DIGEST_BYTES)
 
     def to_erasure(self, partition: int) -> Erasure:
         ends = self.end_offsets
-        return Erasure(self.salt, self.check, self.digest, ends[partition] if partition < len(ends) else 0)
+        end_offset = ends[partition] if partition < len(ends) else 0
+        return Erasure(self.salt, self.check, self.digest, end_offset, self.scope)
 
     def clamp(self, end_offsets: Sequence[int]) -> "LedgerEntry":
         """Return the entry for a topic that ends at these offsets, from where new records reuse the old ones."""
@@ -81,7 +90,8 @@ class ErasureLedger(msgspec.Struct, array_like=True):
     No entry exceeds `end_offsets`. `forks` has the ids of the clusters that this one was recovered from, each with the
     offsets below which both have the same records. `restored_from` has the names that the topic had in backups.
     `rollbacks` has the number up to which each partition's latest rollback has cut the entries.
-    `propagations` has the unfinished ones, by the digest of their entry.
+    `propagations` has the unfinished ones, by the digest of their entry. `deletion_number` is the number of the latest
+    entry that has a scope, or 0.
     """
 
     salts: tuple[bytes, ...] = ()
@@ -95,6 +105,7 @@ class ErasureLedger(msgspec.Struct, array_like=True):
     restored_from: tuple[str, ...] = ()
     rollbacks: dict[int, int] = {}
     propagations: dict[bytes, Propagation] = {}
+    deletion_number: int = 0
 
     @staticmethod
     def of(entries: Iterable[LedgerEntry]) -> "ErasureLedger":
@@ -112,11 +123,13 @@ class ErasureLedger(msgspec.Struct, array_like=True):
             merged = entry if known is None else _merge(known, entry)
             if merged == known:
                 continue
-            if entry.salt not in self.salts:
+            if entry.salt not in self.salts and (entry.scope is None or entry.scope.has_key):
                 self.salts += (entry.salt,)
             self.number, self.newest_ms = self.number + 1, max(self.newest_ms, merged.time_ms)
             self.end_offsets = _join_ends(self.end_offsets, merged.end_offsets)
             changed.append(merged := replace(merged, number=self.number))
+            if merged.scope is not None:
+                self.deletion_number = self.number
             if known is not None:
                 del self.entries[entry.digest]
             self.entries[entry.digest] = merged
@@ -156,6 +169,16 @@ class ErasureLedger(msgspec.Struct, array_like=True):
         """Return the entries with a number above `after`, oldest first."""
         return [*takewhile(lambda one: one.number > after, reversed(self.entries.values()))][::-1]
 
+    def list_deletions(self, after: int = 0) -> list[LedgerEntry]:
+        """Return the entries of time ranges with a number above `after`, oldest first."""
+        if self.deletion_number <= after:
+            return []
+        return [one for one in self.list_entries(after) if one.scope is not None]
+
+    def find_key_number(self) -> int:
+        """Return the number of the latest entry that erases a key at all times, or 0."""
+        return next((one.number for one in reversed(self.entries.values()) if one.scope is None), 0)
+
     def list_erasures(self, partition: int, after: int = 0) -> ErasureList:
         return _to_erasures(self.list_entries(after), partition)
 
@@ -193,7 +216,14 @@ def _to_erasures(entries: Iterable[LedgerEntry], partition: int) -> ErasureList:
 def _merge(known: LedgerEntry, entry: LedgerEntry) -> LedgerEntry:
     ends = _join_ends(known.end_offsets, entry.end_offsets)
     time_ms = max({known.time_ms, entry.time_ms} - {known.wrong_ms, entry.wrong_ms}, default=0)
-    return replace(known, time_ms=time_ms, packed_ends=_pack(ends), wrong_ms=entry.wrong_ms or known.wrong_ms)
+    is_later = entry.time_ms > known.time_ms
+    return replace(
+        known,
+        time_ms=time_ms,
+        packed_ends=_pack(ends),
+        wrong_ms=entry.wrong_ms or known.wrong_ms,
+        record_count=entry.record_count if is_later else known.record_count,
+    )
 
 
 def _join_ends(first: Sequence[int], second: Sequence[int]) -> tuple[int, ...]:

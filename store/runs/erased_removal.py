@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 import numpy as np
 
-from ..model.events import ALL_TIME
-from ..records.erasures import join_erasures
+from ..records.erasures import cover_times, join_erasures
 from .columns import KEY_COLUMN
 from .erased_lookup import ErasuresByPartition, match_erasures
 from .format import compute_digest, extract_keys
@@ -61,9 +60,9 @@ class ErasureFilter:
 def _find_gaps(old: RunFile, erased: ErasuresByPartition) -> ErasedGaps:
     rows = [np.zeros((0, COLUMN_COUNT), np.int64)]
     names = (KEY_COLUMN, TICK) if old.is_late else (KEY_COLUMN,)
-    for block in old.blocks(ALL_TIME, names) if old.count else ():
+    for block in old.blocks(cover_times(erased), names) if old.count else ():
         mask = np.zeros(len(block), np.bool_)
-        for _, _, found in match_erasures(block.partitions, block.offsets, block.columns[KEY_COLUMN], erased):
+        for _, _, found in match_erasures(block, block.columns[KEY_COLUMN], erased):
             mask |= found
         ticks = block.columns[TICK].values if old.is_late else np.zeros(len(block))
         columns = [ticks, block.timestamps, block.partitions, block.offsets]

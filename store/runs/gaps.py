@@ -12,9 +12,11 @@ import numpy as np
 
 from ..encoding.int_columns import pack_columns, unpack_columns
 from ..errors import DamagedRunError
+from ..limits.lazy import lazy_property
 from ..model.block_merge import slice_block, take_rows
 from ..model.blocks import Block, BoolArray, Int32Array, Int64Array
 from ..model.events import Record, TimeRange
+from ..model.sorted_sets import mask_members
 from ..model.summaries import Summary, merge_all, summarize_block
 
 GAPS_KEY: Final = "timesplit.gaps"
@@ -60,9 +62,14 @@ class ErasedGaps:
     def contains(self, partitions: Int32Array, offsets: Int64Array) -> BoolArray:
         """Return a mask of the given (partition, offset) pairs that were erased."""
         found = np.zeros(len(offsets), np.bool_)
-        for partition in np.unique(self._events.partitions).tolist():
-            found |= (partitions == partition) & np.isin(offsets, self.partition_offsets(partition))
+        for partition, erased in self._offsets_by_partition.items():
+            found |= (partitions == partition) & mask_members(offsets, erased)
         return found
+
+    @lazy_property
+    def _offsets_by_partition(self) -> dict[int, Int64Array]:
+        partitions: list[int] = np.unique(self._events.partitions).tolist()
+        return {partition: self.partition_offsets(partition) for partition in partitions}
 
     def partition_offsets(self, partition: int) -> Int64Array:
         """Return the erased offsets of a partition in ascending order."""

@@ -688,6 +688,9 @@ class FakeStreams(FakeService):
 
 
 class FakeErasures(FakeService):
+    def get_deletion_number(self, topic_id: bytes) -> int:
+        return 0
+
     async def erase(self, name: str, key: bytes) -> ErasureDescription:
         self._node.topics.get(name)
         self._node.erased.append(key)

@@ -2,7 +2,8 @@
 
 A deleted topic may have been a materialized view or a copy of any other, and its records can no longer be searched. An
 erasure therefore has all this data purged. It waits only for the topics that the nodes list at first, so that further
-deletions cannot keep it open.
+deleted topics cannot keep it open. The deletion of a time range purges nothing, because it protects no person's data,
+and a topic that was deleted by mistake may still be wanted from the bucket.
 
 Each node also purges by itself whenever the ledgers have changed, so an erasure does not stay open for a node that is
 unreachable, and it reaches a materialized view that is dropped while the erasure is open there.
@@ -21,6 +22,7 @@ import msgspec
 
 from oscompat.folders import find_paths
 from raft.errors import RaftError
+from store.records.erasure_ledger import ErasureLedger
 
 from ...cluster.remote_commands import ExpediteDeletions
 from ...errors import ShardingError
@@ -50,6 +52,10 @@ class PurgeRequest(msgspec.Struct, array_like=True, frozen=True):
 PURGE_DELETED_TOPICS: Final = Call(192, PurgeRequest, list[bytes], timeout_ms=3_000, is_idempotent=True, min_format=9)
 
 
+def _erases_key(ledger: ErasureLedger, digest: bytes) -> bool:
+    return digest in ledger.entries and ledger.entries[digest].scope is None
+
+
 class DeletedTopics:
     """`step` is a periodic task on every node."""
 
@@ -65,7 +71,8 @@ class DeletedTopics:
         self._cluster.rpc.serve(PURGE_DELETED_TOPICS, self._serve, (OSError,))
 
     async def check(self, job: ErasureJob) -> Report:
-        if not (due := [one for one in job.state.candidates if one not in job.state.blocked]):
+        due = [one for one in job.state.candidates if one not in job.state.blocked and one[1].scope is None]
+        if not due:
             return Report()
         if None not in (found := await self._purge(job.deleted_ids)).values():
             job.deleted_ids = sorted({one for ids in found.values() for one in ids or ()})
@@ -75,7 +82,7 @@ class DeletedTopics:
     async def find_nodes(self, digests: Collection[bytes]) -> dict[bytes, list[int]]:
         """Return, by digest, the nodes that may have data of a topic that was deleted after that erasure began."""
         ledgers = {at: one for at, one in self._cluster.catalog.ledgers.items() if one.deleted_name}
-        wanted = {digest: {at for at, one in ledgers.items() if digest in one.entries} for digest in digests}
+        wanted = {digest: {at for at, one in ledgers.items() if _erases_key(one, digest)} for digest in digests}
         found = await self._purge(sorted({one for ids in wanted.values() for one in ids}))
         return {
             digest: [at for at, left in found.items() if ids.intersection(ids if left is None else left)]
@@ -108,8 +115,9 @@ class DeletedTopics:
         return sorted(found)
 
     async def step(self) -> float:
-        ledgers = self._cluster.catalog.ledgers.values()
-        mark = b"%d %d" % (sum(one.number for one in ledgers), sum(bool(one.deleted_name) for one in ledgers))
+        ledgers = [one for one in self._cluster.catalog.ledgers.values() if one.find_key_number()]
+        numbers = sum(one.find_key_number() for one in ledgers)
+        mark = b"%d %d" % (numbers, sum(bool(one.deleted_name) for one in ledgers))
         if not ledgers and not self._due:
             return IDLE_POLL_S
         try:

@@ -17,8 +17,8 @@ import msgspec
 
 from raft.errors import RaftError
 from store.errors import StoreError
-from store.jobs.erasure_search_job import ErasureHit, SearchJob
-from store.records.erasures import erasure_end_offset
+from store.jobs.erasure_search_job import ErasureHit
+from store.records.erasures import cover_times, erasure_end_offset, may_overlap
 
 from ...errors import ShardingError
 from ...runtime.expiring_cache import ExpiringCache
@@ -139,12 +139,14 @@ class HeldRuns:
         return sorted(nodes) if is_elsewhere or not nodes.issubset(job.replicas) else []
 
     def _list_candidates(self, topic_id: bytes, erased: Erasures) -> set[RunName]:
-        """Return the uploaded runs of the splits that have offsets below the erasures' ends."""
+        """Return the uploaded runs of the splits that have offsets below the erasures' ends, and times of theirs."""
+        span = cover_times(erased)
         ends = {partition: erasure_end_offset(erasures) for partition, erasures in erased.items()}
         return {
             name
             for name, run in self._context.list_uploaded(topic_id).items()
-            if any(
+            if may_overlap(span, run.manifest.span.first_ms, run.manifest.span.end_ms - 1)
+            and any(
                 first < ends.get(at, 0) for at, one in enumerate(run.manifest.parts) for first, _ in one.intervals[:1]
             )
         }
@@ -187,7 +189,7 @@ class HeldRuns:
         temporary = await time.local_runs.list_doubtful_files(topic_id)
         paths = await anyio.to_thread.run_sync(time.run_paths, topic_id)
         if unseen := [path for path in paths if path not in search.hits]:
-            work = partial(self._search_files, search, request.erased, unseen)
+            work = partial(self._search_files, search, request, unseen)
             await self._work.poll("search runs for erased records", search, work, SEARCH_WAIT_S)
         searched = {path: bool(search.hits[path]) for path in paths if path in search.hits}
         await context.delete_exports(topic_id, dirty := [path for path in searched if searched[path]])
@@ -196,13 +198,12 @@ class HeldRuns:
         hits = [one for path in dirty for one in search.hits[path]][:REPORTED_HITS_MAX]
         return RunReport(clean, context.name_runs(dirty), bool(temporary or dirty) or len(searched) < len(paths), hits)
 
-    async def _search_files(self, search: _Search, erased: Erasures, paths: Sequence[Path]) -> None:
+    async def _search_files(self, search: _Search, request: SearchRuns, paths: Sequence[Path]) -> None:
         try:
             async with self._searching:
                 if asyncio.get_running_loop().time() - search.requested_s > SUPERSEDED_AFTER_S:
                     return
-                job = SearchJob(erased=erased, runs=[str(path.absolute()) for path in paths])
-                search.hits |= await self._context.search_files(job, paths)
+                search.hits |= await self._context.search_runs(request.topic_id, request.erased, paths)
         except FileNotFoundError:
             return  # A run was replaced, and the next request lists the files again.
         except _EXPECTED_ERRORS as error:

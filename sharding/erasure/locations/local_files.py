@@ -85,8 +85,7 @@ class LocalFiles:
         job.lost_splits = self._context.list_lost(published, {*self._context.name_runs(paths)})
         job.runs = {path: job.runs[path] for path in paths if path in job.runs}
         if unseen := [path for path in paths if path not in job.runs]:
-            search = SearchJob(erased=job.erased, runs=[str(path.absolute()) for path in unseen])
-            job.runs |= await self._context.search_files(search, unseen)
+            job.runs |= await self._context.search_runs(job.topic_id, job.erased, unseen)
             job.found.add(one for hits in job.runs.values() for one in hits)
         if due := [path for path, hits in job.runs.items() if hits]:
             await self._context.delete_exports(job.topic_id, due)

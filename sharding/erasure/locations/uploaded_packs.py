@@ -19,8 +19,9 @@ import anyio.to_thread
 from oscompat.pinned_paths import format_cause
 from store.jobs.erasure_search_job import ErasureHit, SearchJob
 from store.records.erasure_ledger import add_missed
+from store.records.erasures import cover_times, may_overlap
 
-from ...cluster.remote_catalog import ObjectState, RemotePack
+from ...cluster.remote_catalog import ObjectState, RemotePack, RemoteRange
 from ...cluster.remote_commands import AbortUpload, ReplacePacks
 from ...errors import MissingObjectError
 from ...remote.pack_reader import describe_ranges
@@ -157,11 +158,16 @@ class UploadedPacks:
         ends: dict[int, int] = {}
         for partition, one in wanted:
             ends[partition] = max(one.end_offset, ends.get(partition, 0))
+        span = cover_times(group_erasures(wanted))
+
+        def may_have_records(part: RemoteRange) -> bool:
+            is_below_end = part.first_offset < ends.get(part.partition, 0)
+            return is_below_end and may_overlap(span, part.least_ms, part.greatest_ms)
+
         return [
             pack
             for key, pack in packs.items()
-            if any(one.first_offset < ends.get(one.partition, 0) for one in pack.ranges)
-            and not wanted <= progress.clean.get(key, frozenset())
+            if any(map(may_have_records, pack.ranges)) and not wanted <= progress.clean.get(key, frozenset())
         ]
 
     async def _clean_pack(self, progress: _Progress, pack: RemotePack) -> str:

@@ -19,6 +19,8 @@ ROLLBACKS_MAX: Final = 64
 class Erase(StructCommand, frozen=True):
     """Starts an erasure up to the partition's current end, or extends the erasure with the same key digest to it.
 
+    A deletion ends at its own end offset instead, unless the partition ends earlier, so repeating it deletes no more.
+
     With `is_over`, it removes the erasure instead, because no replica has its records any more. With `is_counted` (data
     format 7), it increments the partition's `erasure_count`, from which an incremental backup learns that saved records
     are gone.
@@ -54,6 +56,9 @@ class Erase(StructCommand, frozen=True):
             return TOO_MANY
         chain.reopened_digests.discard(self.erasure.digest)
         end_offset = chain.newest.committed_offset
+        if self.erasure.scope is not None:
+            same = [one for one in chain.open_erasures if one.digest == self.erasure.digest]
+            end_offset = min(end_offset, max(one.end_offset for one in (self.erasure, *same)))
         chain.open_erasures = (*others, self.erasure.with_end_offset(end_offset))
         chain.erasure_count += self.is_counted
         chain.applied_erasure_count += 1

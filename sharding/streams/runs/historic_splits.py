@@ -32,11 +32,12 @@ from store.model.block_merge import take_rows
 from store.model.blocks import Block, Int64Array
 from store.model.events import ALL_TIME, TimeRange
 from store.model.schema import Schema
+from store.model.sorted_sets import mask_members
 from store.model.sources import Source
 from store.model.ticks import Tick, no_tick
 from store.query.undecoded_events import missing_in_run
 from store.records.erasure_ledger import ErasureLedger, MissedErasures, make_split_name
-from store.records.erasures import join_erasures
+from store.records.erasures import cover_times, join_erasures, may_overlap
 from store.runs.columns import DecodedCache
 from store.runs.erased_lookup import ErasuresByPartition, erased_offsets
 from store.runs.ledger_pages import PageFilter
@@ -124,7 +125,9 @@ class HistoricSplit:
         """
         if not self.is_searched_for(erased):
             missed, hidden = self.missed, self.add_missed(erased)
-            found = [erased_offsets(run, hidden) for run in self.opened.runs] if hidden else ()
+            span = self.manifest.span
+            may_have_erased = bool(hidden) and may_overlap(cover_times(hidden), span.first_ms, span.end_ms - 1)
+            found = [erased_offsets(run, hidden) for run in self.opened.runs] if may_have_erased else ()
             self._visible, self._erased, self._searched_missed = None, (erased, found), missed
 
     def add_missed(self, erased: ErasuresByPartition) -> ErasuresByPartition:
@@ -193,7 +196,7 @@ class HistoricSplit:
             yield from gaps.blocks(ALL_TIME, ())
         for run, erased in zip(self.opened.runs, self._erased[1], strict=False):
             for block in run.blocks(ALL_TIME, ()) if partition in erased else ():
-                yield take_rows(block, np.isin(block.offsets, erased[partition]))
+                yield take_rows(block, mask_members(block.offsets, erased[partition]))
 
     def visible_runs(self, deleted_ends: Sequence[int], schema: Schema | None) -> Sequence[Source]:
         """Return the split's runs as sources with the attributes of `schema`, hiding deleted and erased events.

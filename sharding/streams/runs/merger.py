@@ -49,6 +49,7 @@ from store.runs.manifest import FAULT_COUNTS_FROM, MISTYPED_COUNTS_FROM, Manifes
 from store.runs.timestamp_units import MICROSECONDS_FROM
 from store.runs.writer import make_folder
 
+from ...api.erasures import SPLIT_PLACEHOLDERS_MAX
 from ...api.streams import RewriteProgress
 from ...cluster.catalog_commands import ReplaceRuns
 from ...errors import NotLeaderError, SealingError, ShardingError
@@ -61,7 +62,7 @@ from ...topics.configs import is_uploaded
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from ..spread.progress import ProgressReader
 from .expiry import list_sealed_splits
-from .historic_splits import HistoricSplit, is_decoded_differently
+from .historic_splits import HistoricSplit, count_removed, is_decoded_differently
 from .retention import HistoryBounds, SealedSplit
 from .seal_job import FIRST_VERSION
 from .sealer import Sealer, SealingSettings
@@ -616,7 +617,8 @@ def _compute_effective_sizes(
 ) -> list[int]:
     """Return each split's effective size in bytes, for choosing which splits to merge.
 
-    It is the split's largest share of the limits on bytes, ticks and time of a merged split, scaled to `RUN_BYTES_MAX`.
+    It is the split's largest share of the limits on the bytes, ticks, time and placeholders of a merged split, scaled
+    to `RUN_BYTES_MAX`.
     """
     bytes_max, span_ms_max = limits.bytes_max, FOREVER_MS
     if bounds.retention_bytes >= 0:
@@ -630,6 +632,7 @@ def _compute_effective_sizes(
             split.size_bytes / max(1, bytes_max),
             (manifest.last_tick.number - manifest.boundary.number) / limits.ticks_max,
             span_ms / max(1, span_ms_max),
+            count_removed([manifest]) / SPLIT_PLACEHOLDERS_MAX,
         )
         # A deleted split will expire soon, so give it a size that prevents merging. A split with only ticks also counts
         # as deleted, but stays for as long as the splits before it.

@@ -20,7 +20,7 @@ from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.sources import Source
 from store.records.batches import encode_headers_with
 from store.records.erasure_ledger import MissedErasures
-from store.records.erasures import Erasure, is_erased, join_erasures
+from store.records.erasures import Erasure, find_erased_rows, join_erasures
 from store.records.tables import Headers, ReadTable, RecordTable
 
 ORIGIN_HEADER = "timesplit.origin"
@@ -145,10 +145,13 @@ def read_view_records(
     assert len(found) == len(rows), f"Read {len(found)} records for {len(rows)} events."
     order = np.argsort(rows, kind="stable")
     if erased := join_erasures(erased or {}, rank_range.missed.by_partition if rank_range.missed else {}):
-        each = zip(found.keys, found.offsets, block.partitions[rows].tolist(), strict=True)
-        is_removed = np.array(
-            [is_erased(key, offset, erased.get(partition, ())) for key, offset, partition in each], bool
-        )
+        is_removed = np.zeros(len(rows), np.bool_)
+        partitions = block.partitions[rows]
+        for partition in erased.keys() & np.unique(partitions).tolist():
+            own = np.flatnonzero(partitions == partition)
+            keys = [found.keys[index] for index in own.tolist()]
+            offsets, timestamps = block.offsets[rows[own]], block.timestamps[rows[own]]
+            is_removed[own[find_erased_rows(keys, offsets, timestamps, erased[partition])]] = True
         order = order[~is_removed[order]]
     found, rows = found.take(order), rows[order]
     origins = [b"%d:%d" % origin for origin in zip(block.partitions[rows].tolist(), found.offsets, strict=True)]

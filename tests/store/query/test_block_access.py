@@ -14,7 +14,7 @@ from store.index.filtered_source import BeforeOffsetsSource, FilteredSource, Fro
 from store.index.time_index import TimeIndex
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.block_merge import is_sorted, take_rows
-from store.model.blocks import Column
+from store.model.blocks import Block, Column
 from store.model.byte_spans import make_spans
 from store.model.dictionaries import measure_strings
 from store.model.events import ALL_TIME, TimeRange
@@ -270,11 +270,11 @@ def test_strings_are_measured_in_bytes():
 
 
 def test_an_erasure_is_compared_only_with_the_keys_of_the_row_group(monkeypatch):
-    compared, matches_key = [], Erasure.matches_key
-    monkeypatch.setattr(Erasure, "matches_key", lambda self, key: compared.append(key) or matches_key(self, key))
+    compared, covers_key = [], Erasure.covers_key
+    monkeypatch.setattr(Erasure, "covers_key", lambda self, key: compared.append(key) or covers_key(self, key))
     keys = Column(np.array([3, 0, 1, 3], np.int32), np.array([False, True, False, False]), ["a", "b", "c", "d"])
     erased = {0: [Erasure.of(b"d", bytes(SALT_BYTES), 9)]}
-    ((_, _, mask),) = match_erasures(np.zeros(4, np.int32), np.arange(4), keys, erased)
+    ((_, _, mask),) = match_erasures(Block(np.arange(4), np.zeros(4, np.int32), np.arange(4)), keys, erased)
     assert (mask.tolist(), compared) == ([True, False, False, True], [b"b", b"d"])
 
 

@@ -3,10 +3,11 @@
 from unittest.mock import patch
 
 import msgspec
+import numpy as np
 
 from store.records import erasure_ledger, erasures
 from store.records.erasure_ledger import ErasureLedger, LedgerEntry
-from store.records.erasures import Erasure, is_erased
+from store.records.erasures import Erasure, find_erased_rows
 
 
 def make_entry(key, time_ms, *ends, salt=bytes(16)):
@@ -33,7 +34,10 @@ def test_a_full_ledger_forgets_its_oldest_entry(monkeypatch):
 def test_the_cost_of_a_search_does_not_grow_with_the_number_of_erasures():
     listed = ErasureLedger.of(make_entry(b"%d" % at, 0, at) for at in range(2_000)).list_erasures(0)
     with patch.object(erasures, "crc32c", wraps=erasures.crc32c) as crc:
-        found = [is_erased(key, 70, listed) for key in (b"70", b"71", b"x", None)]
+        found = [
+            bool(len(find_erased_rows([key], np.array([70]), np.array([0]), listed)))
+            for key in (b"70", b"71", b"x", None)
+        ]
     assert found == [False, True, False, False]
     assert crc.call_count < 8
 
