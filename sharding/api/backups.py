@@ -72,6 +72,9 @@ class PartitionState(msgspec.Struct, frozen=True):
     that compaction may have removed records above `log_start`. `tick` is the topic's last tick, in partition 0 only.
     `has_sources` and `has_destination` say whether the topic takes part in edge sync. On the leader of `leader_epoch`,
     only records below `superseding_end` have made compaction remove earlier ones. Release 0.4 reports neither.
+
+    `deletion_number` is the number of the topic's latest deletion of a time range in its ledger, or 0.
+    `has_unrecorded_deletion` means that a deletion hides records of the partition that the ledger does not cover yet.
     """
 
     log_start: int
@@ -84,6 +87,8 @@ class PartitionState(msgspec.Struct, frozen=True):
     is_materialized: bool = False
     leader_epoch: int | None = None
     superseding_end: int | None = None
+    deletion_number: int = 0
+    has_unrecorded_deletion: bool = False
 
 
 class SavedView(msgspec.Struct, frozen=True, kw_only=True):

@@ -20,7 +20,7 @@ import numpy as np
 
 from store.model.events import ALL_TIME
 from store.model.ticks import Tick
-from store.records.erasure_ledger import LEDGER_KEYS_MAX, LedgerEntry
+from store.records.erasure_ledger import LEDGER_KEYS_MAX, ErasureLedger, LedgerEntry
 
 from ..access.interfaces import AccessApi
 from ..api.backups import (
@@ -35,7 +35,7 @@ from ..api.backups import (
     SavedView,
     TickRecord,
 )
-from ..api.erasures import ErasuresApi
+from ..api.erasures import DELETION_MIN_FORMAT, ErasuresApi
 from ..api.materialized import (
     LOOKUP_STATE_MIN_FORMAT,
     MATERIALIZED_MIN_FORMAT,
@@ -126,6 +126,7 @@ class BackupService:
         await wait_for_barrier(shard)
         split, sync = chain.newest, self._node.shard_access.catalog.sync
         was_compacted = shard.find_compacted_end(record.topic_id, index) > split.log_start
+        ledger = self._node.shard_access.catalog.get_ledger(record.topic_id)
         return PartitionState(
             log_start=split.log_start,
             deleted_end=split.deleted_end,
@@ -138,6 +139,8 @@ class BackupService:
             leader_epoch=shard.leader_epoch(split),
             # The records from an open transaction on supersede nothing.
             superseding_end=min(shard.history.find_superseding_end(record.topic_id, index), chain.stable_end),
+            deletion_number=ledger.deletion_number,
+            has_unrecorded_deletion=_has_unrecorded_deletion(chain, index, ledger),
         )
 
     async def read_sources(self, name: str, index: int) -> PartitionSources:
@@ -354,6 +357,11 @@ class BackupService:
         self, name: str, entries: Sequence[LedgerEntry], restore_id: str = "", restored_from: Sequence[str] = ()
     ) -> None:
         await self._find_restoring_topic(name, restore_id)
+        has_deletions = any(entry.scope is not None for entry in entries)
+        if has_deletions and not await self._formats.wait_if_supported(DELETION_MIN_FORMAT):
+            raise InvalidRequestError(
+                f"Recording a deleted time range needs data format {DELETION_MIN_FORMAT}. Finish upgrading all nodes."
+            )
         await self._node.erasures.import_ledger(name, entries, restored_from)
 
     async def read_users(self) -> list[SavedUser]:
@@ -411,6 +419,17 @@ def _check_partition(record: TopicRecord, index: int) -> None:
         raise UnknownPartitionError(
             f"Topic {record.name!r} has no partition {index}; its partition count is {record.partition_count}."
         )
+
+
+def _has_unrecorded_deletion(chain: Chain, index: int, ledger: ErasureLedger) -> bool:
+    for erasure in chain.open_erasures:
+        if erasure.scope is None or erasure.digest in chain.reopened_digests:
+            continue
+        entry = ledger.entries.get(erasure.digest)
+        recorded_end = 0 if entry is None else entry.to_erasure(index).end_offset
+        if recorded_end < erasure.end_offset:
+            return True
+    return False
 
 
 def _check_ticks(last: Tick, ticks: Sequence[Tick], end_offsets: Sequence[int]) -> None:

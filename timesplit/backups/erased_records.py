@@ -46,11 +46,19 @@ def erase_for_backup(batch: RawBatch, erasures: Sequence[Erasure], generation: i
 def erase_for_restore(
     batch: RawBatch, erasures: Sequence[Erasure], topic: SavedTopic, placeholder_key: bytes
 ) -> tuple[RawBatch | None, int]:
-    """Remove erased records and stubs, or replace them with placeholders if views count them. Also count the latter."""
+    """Remove erased records and stubs, or replace them with placeholders if views count them.
+
+    Also return the number of the new placeholders.
+    """
     if (found := parse_if_erasable(batch.content, batch.header, batch.header.last_offset + 1)) is None:
         return batch, 0
     key = placeholder_key if topic.has_events else None
-    keys = dict[int, bytes | None].fromkeys(erased_rows(found, erasures).tolist(), key)
+    rows: list[int] = erased_rows(found, erasures).tolist()
+    if rows:
+        # The deletion of a time range also matches the placeholders of its hidden events.
+        saved_keys = found.keys()
+        rows = [row for row in rows if saved_keys[row] != placeholder_key]
+    keys = dict[int, bytes | None].fromkeys(rows, key)
     if _STUB_KEY.search(found.payload):
         for row, saved_key in enumerate(found.keys()):
             if stub := _STUB_KEY.fullmatch(saved_key or b""):
@@ -71,11 +79,12 @@ def infer_erasures(storage: BackupStorage, old: SavedTopic, new: SavedTopic) -> 
     """Return erasures for the keys whose records vanished between two backups of a cluster that kept no ledger."""
     before, after = PackedTopic(storage, old.packs), PackedTopic(storage, new.packs)
     hidden, is_table = HiddenEventReader(storage, new.hidden_events), is_compacted(new.configs)
+    deletions = ErasureLedger.of(new.deletions)
     entries: list[LedgerEntry] = []
     for index, (was, now) in enumerate(zip(old.partitions, new.partitions, strict=False)):
         kept, kept_offset = _read_keys(after, index, now.first_offset, now.end_offset), -1
         ends: dict[bytes, int] = {}
-        for offset, key in _read_keys(before, index, now.first_offset, was.end_offset):
+        for offset, key in _read_keys(before, index, now.first_offset, was.end_offset, deletions.list_erasures(index)):
             while kept_offset < offset:
                 kept_offset, _ = next(kept, (now.end_offset, None))
             # Below the log start, a record may also have expired with its split.
@@ -109,7 +118,11 @@ def find_escaped_erasures(
     return [*entries.values()]
 
 
-def _read_keys(packed: PackedTopic, index: int, first: int, end: int) -> Iterator[tuple[int, bytes | None]]:
+def _read_keys(
+    packed: PackedTopic, index: int, first: int, end: int, omitted: Sequence[Erasure] = ()
+) -> Iterator[tuple[int, bytes | None]]:
     for batch in packed.batches(index, first, end):
-        if (found := parse_if_erasable(batch.content, batch.header, end)) is not None:
+        kept = erase_for_backup(batch, omitted, None)
+        found = None if kept is None else parse_if_erasable(kept.content, kept.header, end)
+        if found is not None:
             yield from zip(found.offsets.tolist(), found.keys(), strict=True)

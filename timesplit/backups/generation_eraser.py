@@ -90,7 +90,8 @@ class GenerationEraser:
                 f"The backup has erasures of topic {topic.name!r} that the cluster lacks, so the cluster was reset to"
                 " an older state and serves erased records. Repeat the erasures, and back up to a new location."
             )
-        old, may_be_forgotten = self._old_topics.get(topic.topic_id), not is_live or len(known) >= LEDGER_KEYS_MAX
+        entry_count = len(known) + len(cluster.deletions.get(topic.topic_id, ()))
+        old, may_be_forgotten = self._old_topics.get(topic.topic_id), not is_live or entry_count >= LEDGER_KEYS_MAX
         if old is not None and may_be_forgotten and cluster.forgotten_ms >= (old.ledger_ms or old.saved_ms):
             self._on_warning(
                 f"The cluster has forgotten some erasures, so erased records of topic {topic.name!r}"

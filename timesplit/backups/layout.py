@@ -15,6 +15,7 @@ Format 1 has no labels in its file names, no hidden events, no `SavedHistory`, a
 order of views. It is still written for clusters below data format 7. A topic keeps that form until it is saved again.
 Format 3 adds sources. Only a backup that has some uses it, so that no older release restores it without them.
 Format 4 is written from data format 8 on. Older releases would ignore its ledgers, and delete its earlier generations.
+Format 5 adds `deletions`. Only a backup that has had some uses it, so that no older release restores deleted records.
 
 A file gets its final name once it is complete and durable, and is never changed. A backup adds files and then replaces
 `backup.json` atomically. Until then the previous backup remains valid, with all of its files. Files that
@@ -37,6 +38,7 @@ from sharding.api.backups import HIDDEN_SOURCE, Origin, SavedSource, SavedView
 from sharding.api.mirrored_offsets import OffsetOrigin
 from sharding.api.mirrors import MirrorState
 from sharding.topics.configs import HISTORY_REPLICATION, REMOTE_STORAGE
+from store.records.erasure_ledger import LedgerEntry
 
 from ..clients.errors import BackupError
 from .errors import DamagedBackupError, DeniedRequestError
@@ -45,7 +47,9 @@ from .storage import ACCESS, GENERATIONS, MANIFEST, TOPICS, BackupStorage, Store
 FIRST_FORMAT: Final = 1
 EXACT_FORMAT: Final = 2
 SOURCES_FORMAT: Final = 3
-FORMAT: Final = 4
+LEDGERS_FORMAT: Final = 4
+DELETIONS_FORMAT: Final = 5
+FORMAT: Final = DELETIONS_FORMAT
 KEEP_MS: Final = 7 * 86_400_000
 PACK_SUFFIX: Final = ".pack"
 TICKS_SUFFIX: Final = ".ticks"
@@ -174,6 +178,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     user was not allowed to see one of them. `is_deleted` means that it has left the cluster.
     `last_records` has the offset and a short checksum of the last record that was read, by partition.
     `is_exact` says whether the topics with this `generation` and `saved_ms` are an exact cut. Release 0.4 omits it.
+    `deletions` has the time ranges that had been deleted when it was saved. Its packs may still have their records.
     """
 
     name: str
@@ -202,6 +207,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     offset_origins: list[SavedOrigin] = []
     is_exact: bool | None = None
     inexactness: Inexactness | None = None
+    deletions: list[LedgerEntry] = []
 
     @property
     def has_unknown_tail(self) -> bool:

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from sharding.api.backups import RESTORED_NAMES_MAX, LedgerPage
+from sharding.api.erasures import DELETION_MIN_FORMAT
 from store.records.erasure_ledger import ErasureLedger, LedgerEntry
 
 from ..clients.errors import TopicError
@@ -19,9 +20,13 @@ REQUEST_OFFSETS_MAX: Final = 50_000
 
 
 class ClusterLedgers(NamedTuple):
-    """All pages of the ledgers for one topic name. See `LedgerPage`."""
+    """All pages of the ledgers for one topic name. See `LedgerPage`.
+
+    `entries` has only the erased keys, which reach all generations. The `deletions` of time ranges reach none of them.
+    """
 
     entries: Mapping[str, Sequence[LedgerEntry]]
+    deletions: Mapping[str, Sequence[LedgerEntry]]
     live_id: str | None
     now_ms: int
     forgotten_ms: int
@@ -29,17 +34,27 @@ class ClusterLedgers(NamedTuple):
     hidden_original_count: int = 0
 
 
-def fetch_ledgers(client: NodeClient, name: str) -> ClusterLedgers:
+def fetch_ledgers(client: NodeClient, name: str, data_format: int) -> ClusterLedgers:
     """Raises: ClientError, RetriesExhaustedError."""
     entries: dict[str, list[LedgerEntry]] = {}
+    deletions: dict[str, list[LedgerEntry]] = {}
     path, after = make_path("topics", name, "backup", "erasures"), 0
+    # Earlier releases reject this parameter.
+    options = {"deletions": "true"} if data_format >= DELETION_MIN_FORMAT else {}
     while True:
-        page = msgspec.convert(client.request("GET", path, query={"after": str(after)}), LedgerPage)
+        page = msgspec.convert(client.request("GET", path, query={"after": str(after), **options}), LedgerPage)
         for topic_id, found in page.ledgers.items():
-            entries.setdefault(topic_id, []).extend(found)
+            entries.setdefault(topic_id, []).extend(entry for entry in found if entry.scope is None)
+            deletions.setdefault(topic_id, []).extend(entry for entry in found if entry.scope is not None)
         if (after := page.next_after) is None:
             return ClusterLedgers(
-                entries, page.live_id, page.now_ms, page.forgotten_ms, page.restored_from, page.hidden_original_count
+                entries=entries,
+                deletions=deletions,
+                live_id=page.live_id,
+                now_ms=page.now_ms,
+                forgotten_ms=page.forgotten_ms,
+                restored_from=page.restored_from,
+                hidden_original_count=page.hidden_original_count,
             )
 
 
@@ -90,9 +105,11 @@ def check_continuity(name: str, saved: ErasureLedger, entries: Sequence[LedgerEn
                     )
 
 
-def send_ledger(client: NodeClient, name: str, restore_id: str, ledger: ErasureLedger, ends: Sequence[int]) -> None:
+def send_ledger(
+    client: NodeClient, name: str, restore_id: str, saved: Sequence[LedgerEntry], ends: Sequence[int]
+) -> None:
     """Give a restored topic its ledger. New records reuse the offsets from `ends` on, so no erasure may cover those."""
-    entries = [one.clamp(ends) for one in ledger.list_entries()]
+    entries = [one.clamp(ends) for one in saved]
     count = min(REQUEST_ENTRIES_MAX, REQUEST_OFFSETS_MAX // len(ends) + 1)
     for at in range(0, len(entries), count):
         body = {"entries": msgspec.to_builtins(entries[at : at + count]), "restore_id": restore_id}

@@ -12,6 +12,7 @@ import msgspec
 
 from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import RESTORE_FROM
+from sharding.api.erasures import DELETION_MIN_FORMAT
 from sharding.api.mirrored_offsets import ORIGINS_MIN_FORMAT
 from sharding.api.topics import OFFSETS_TOPIC
 from sharding.topics.configs import (
@@ -190,6 +191,7 @@ class _RestoreJob:
         # Keys cannot be erased from the registry.
         is_known = is_managed(topic.name, topic.configs) or self._add_cluster_erasures(ledger, topic, name)
         ledger.add(find_escaped_erasures(self._storage, topic, topic.packs, ledger))
+        ledger.add(topic.deletions)
         loader = TopicLoader(self._client, self._storage, topic, name, ledger)
         restored = self._load_topic(kafka, loader)
         # The ledger is read before the topic, long before it if other topics were retried.
@@ -247,13 +249,14 @@ class _RestoreJob:
 
     def _add_cluster_erasures(self, ledger: ErasureLedger, topic: SavedTopic, name: str) -> bool:
         """Add the erasures of the topic's names and `key_sources`, and return whether the ledger is now complete."""
-        if cast("int", self._cluster.get("format", 0)) < LEDGER_MIN_FORMAT:
+        data_format = cast("int", self._cluster.get("format", 0))
+        if data_format < LEDGER_MIN_FORMAT:
             return False
         saved_ms = self._newest_topics[topic.topic_id].ledger_ms or 0
         is_complete = self._is_same_cluster
         for one in dict.fromkeys([topic.name, name, *topic.key_sources]):
             try:
-                found = fetch_ledgers(self._client, one)
+                found = fetch_ledgers(self._client, one, data_format)
             except ClientError as error:
                 if not is_forbidden(error):
                     raise
@@ -305,12 +308,22 @@ def _select_topics(topics: Sequence[SavedTopic], names: Sequence[str]) -> list[S
 
 
 def _keep_ledger(client: NodeClient, loader: TopicLoader, *, is_same_cluster: bool) -> list[str]:
-    if cast("int", client.request_object("GET", "/cluster").get("format", 0)) < LEDGER_MIN_FORMAT:
+    data_format = cast("int", client.request_object("GET", "/cluster").get("format", 0))
+    if data_format < LEDGER_MIN_FORMAT:
         note = f"the cluster keeps no erasures before data format {LEDGER_MIN_FORMAT}"
         return [f"{note}, so edges can send erased keys again"] if loader.ledger else []
-    send_ledger(client, loader.name, loader.restore_id, loader.ledger, loader.topic.end_offsets)
+    entries, notes = loader.ledger.list_entries(), list[str]()
+    if loader.topic.deletions and data_format < DELETION_MIN_FORMAT:
+        entries = [entry for entry in entries if entry.scope is None]
+        notes.append(
+            f"its deleted time ranges are left out, but the cluster cannot record them before data format"
+            f" {DELETION_MIN_FORMAT}, so queries will not warn of their effects"
+        )
+    send_ledger(client, loader.name, loader.restore_id, entries, loader.topic.end_offsets)
     # In another cluster, the saved name may belong to an unrelated topic.
-    return link_ledger(client, loader.name, loader.restore_id, loader.topic) if is_same_cluster else []
+    if is_same_cluster:
+        notes += link_ledger(client, loader.name, loader.restore_id, loader.topic)
+    return notes
 
 
 def _finish_restore(client: NodeClient, loader: TopicLoader) -> None:

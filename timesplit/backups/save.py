@@ -16,10 +16,11 @@ from typing import Final, cast
 from msgspec.structs import replace
 
 from sharding.api.backups import HIDDEN_SOURCE, RESTORE_FROM
+from sharding.api.erasures import DELETION_MIN_FORMAT
 from sharding.errors import RemoteStorageError
 from sharding.topics.configs import is_restoring
 from sharding.topics.schemas_topic import SCHEMAS_TOPIC, is_managed
-from store.records.erasure_ledger import LEDGER_MIN_FORMAT
+from store.records.erasure_ledger import LEDGER_MIN_FORMAT, LedgerEntry
 
 from ..clients.errors import BackupError, RetriesExhaustedError, TopicError
 from ..clients.kafka import KafkaCluster
@@ -29,6 +30,7 @@ from ..clients.retry import limit_retries
 from ..clients.source_topic import SourceTopic
 from .access import save_access
 from .cuts import BackupCut, CutTaker
+from .deletions import fetch_deletions, merge_deletions
 from .errors import DamagedBackupError, SourceChangedError, is_forbidden
 from .exactness import describe_inexactness
 from .flush import flush
@@ -37,9 +39,10 @@ from .generations import add_generation
 from .group_offsets import GroupReader
 from .inexact_cut import is_changelog
 from .layout import (
+    DELETIONS_FORMAT,
     EXACT_FORMAT,
     FIRST_FORMAT,
-    FORMAT,
+    LEDGERS_FORMAT,
     SOURCES_FORMAT,
     Backup,
     SavedFile,
@@ -250,8 +253,10 @@ class _BackupJob:
 
     def _choose_format(self, topics: Sequence[SavedTopic]) -> int:
         """Return a format that the release of the cluster can restore."""
+        if any(topic.deletions for topic in topics):
+            return DELETIONS_FORMAT
         if self._data_format >= LEDGER_MIN_FORMAT:
-            return FORMAT
+            return LEDGERS_FORMAT
         if any(partition.sources for topic in topics for partition in topic.partitions):
             return SOURCES_FORMAT
         return EXACT_FORMAT if self._data_format >= RESTORE_FROM else FIRST_FORMAT
@@ -268,7 +273,7 @@ class _BackupJob:
 
     def _fetch_ledger(self, name: str, *, is_needed: bool) -> None:
         try:
-            self.ledgers[name] = fetch_ledgers(self._client, name)
+            self.ledgers[name] = fetch_ledgers(self._client, name, self._data_format)
         except ClientError as error:
             if not is_forbidden(error):
                 raise
@@ -355,12 +360,33 @@ class _BackupJob:
         if saver.has_lost_input(commits):
             loss = f"Unread records of topic {source.name} were deleted before they were saved"
             cut.add_loss(loss, may_retry=attempt < ATTEMPTS_MAX)
+        deletions = self._fetch_deletions(saver, cut, attempt)
         self.saved[source.topic_id] = replace(
             self._keep_sources(progress.topic, old),
             generation=self._generation,
             offset_origins=cut.groups.list_origins(source.name, old),
+            deletions=merge_deletions(progress.topic, old, deletions),
         )
         self._on_topic(progress)
+
+    def _fetch_deletions(self, saver: TopicSaver, cut: BackupCut, attempt: int) -> Sequence[LedgerEntry]:
+        """Return the deletions of a topic whose records are saved. Raises SourceChangedError for a later cut."""
+        source, is_view = saver.source, saver.view is not None
+        if self._data_format < DELETION_MIN_FORMAT:
+            return ()
+        # A deletion is announced in the ledger before it hides anything, but a refresh need not be.
+        if not is_view and not source.read_state(0).deletion_number:
+            return ()
+        deletions = fetch_deletions(self._client, source, self._data_format)
+        if all(entry.number <= saver.deletion_number for entry in deletions):
+            return deletions
+        if is_view:
+            # The cut has neither the old rows nor the new ones, and a restored view would not compute them again.
+            raise SourceChangedError(f"Rows of the materialized view {source.name} were replaced or deleted")
+        cut.add_loss(
+            f"A time range was deleted from topic {source.name} after the cut", may_retry=attempt < ATTEMPTS_MAX
+        )
+        return deletions
 
     def _record_exactness(self, cut: BackupCut, *, has_transactions: bool) -> None:
         """Mark the topics of a cut as exact or not, and warn."""

@@ -61,7 +61,7 @@ class TopicSaver:
 
     `has_states` is false for a cluster below data format 7, which reports neither erasures nor all of its ticks.
     Afterwards, `has_transactions` says whether it has met transactional records, and `is_beyond_cut` whether compaction
-    has made it save later records than the cut has.
+    has made it save later records than the cut has. `deletion_number` is that of the last deletion before the cut.
     """
 
     def __init__(
@@ -82,6 +82,7 @@ class TopicSaver:
         self.tick = self._states[0].tick if has_states else 0
         self._watermark_ms: int | None = None
         self._erasure_count = sum(state.erasure_count for state in self._states) if has_states else None
+        self.deletion_number = max((state.deletion_number for state in self._states), default=0)
         self._tick_files: list[SavedFile] = []
         self._sources: dict[int, PartitionSources] = {}
         self._log_starts: list[int] = []

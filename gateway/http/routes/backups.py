@@ -32,7 +32,7 @@ from store.records.erasure_ledger import LedgerEntry
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success, get_requester
-from ..parameters import TICKS_NAMES, parse_after_tick, read_parameters
+from ..parameters import TICKS_NAMES, parse_after_tick, parse_flag, read_parameters
 from ..problems import HttpError
 from ..request_access import get_request_access
 
@@ -43,6 +43,7 @@ BATCHES_OPTIONAL_NAMES: Final = frozenset(("restore_id",))
 TICKS_PER_REQUEST_MAX: Final = 2_000
 ITEMS_PER_REQUEST_MAX: Final = 1_000
 LEDGER_NAMES: Final = frozenset(("after",))
+LEDGER_OPTIONAL_NAMES: Final = frozenset(("deletions",))
 
 _TopicName = Annotated[str, msgspec.Meta(min_length=1, max_length=249)]
 
@@ -309,14 +310,28 @@ class BackupEndpoints:
         "GET /topics/{topic}/backup/erasures",
         Needs.READ_TOPIC,
         LedgerPage,
-        parameters=LEDGER_NAMES,
+        parameters=LEDGER_NAMES | LEDGER_OPTIONAL_NAMES,
         required=LEDGER_NAMES,
-        descriptions={"after": "The next_after of the previous page, or 0."},
+        descriptions={
+            "after": "The next_after of the previous page, or 0.",
+            "deletions": "Must be true if a time range was deleted. It confirms that the client tells these entries,"
+            " which have a scope, from erased keys.",
+        },
     )
     async def read_ledgers(self, request: Request) -> Response:
         """Get the recorded erasures of all topics with this name."""
-        after = _parse_numbers(request, LEDGER_NAMES)["after"]
-        page = await self.node.backups.read_ledgers(request.path_params["topic"], after)
+        name = request.path_params["topic"]
+        after = _parse_numbers(request, LEDGER_NAMES, LEDGER_OPTIONAL_NAMES)["after"]
+        knows_deletions = parse_flag(request.query_params, "deletions")
+        page = await self.node.backups.read_ledgers(name, after)
+        has_deletions = any(entry.scope is not None for entries in page.ledgers.values() for entry in entries)
+        if has_deletions and not knows_deletions:
+            # Release 0.4 would drop the scope, and save the deleted records beside their replacements.
+            raise HttpError(
+                400,
+                f"A time range was deleted from topic {name!r}, which `timesplit backup` and `timesplit restore` of"
+                " release 0.4 and earlier cannot handle. Upgrade the client. Other programs must pass deletions=true.",
+            )
         originals = tuple(filter(get_request_access(request).may_describe, page.restored_from))
         hidden_count = len(page.restored_from) - len(originals)
         return _respond(msgspec.structs.replace(page, restored_from=originals, hidden_original_count=hidden_count))
