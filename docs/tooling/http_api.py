@@ -26,7 +26,7 @@ INTERNAL: Final = "Endpoints for Timesplit's own clients"
 # The page's sections in their order, each with a pattern for the start of its endpoints' paths without /api/v1.
 SECTIONS: Final = {
     "Topics": r"/topics(/\{topic\}(/configs|/limits|/partitions|/unread|/proposal|/time-survey)?)?$",
-    "Inserts and erasures": r"/topics/\{topic\}/(records|flush|leases|erasures)|/preview",
+    "Inserts and erasures": r"/topics/\{topic\}/(records|flush|leases|erasures|deletions)|/preview",
     "Events, aggregates and SQL": r"/topics/\{topic\}/(events|aggregate|latest|offsets)|/sql|/queries",
     "Splits and watermarks": r"/topics/\{topic\}/(splits|watermark|lateness|ticks)",
     "Consumer groups and apps": r"/groups|/topics/\{topic\}/groups|/apps",

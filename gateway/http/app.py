@@ -12,6 +12,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Mount, Route
 from starlette.types import ASGIApp
 
+from query.deletions.service import DeletionService
 from query.materialized.service import MaterializedViews
 from query.patterns.errors import HistoryEndedError
 from query.patterns.service import CepQueryService
@@ -58,6 +59,7 @@ from .routes.cep_queries import CepQueryEndpoint
 from .routes.cluster import ClusterEndpoints
 from .routes.consumer_lag import ConsumerLagEndpoint
 from .routes.decode_failures import decode_failures_handler
+from .routes.deletions import DeletionEndpoints
 from .routes.erasures import ErasureEndpoints
 from .routes.groups import GroupEndpoints
 from .routes.kafka_tunnel import ServeKafka, kafka_tunnel_handler
@@ -134,6 +136,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     influx = InfluxEndpoints(
         node, admission, settings, http_metrics, audit=logins.audit, now_ms=now_ms, is_ready=is_ready
     )
+    deletions = DeletionService(node, None if registry is None else registry.key_eraser.find_spellings)
     guard = RouteGuard(login, throttle, node)
 
     def bind(routes: Sequence[tuple[ApiRoute, Handler]]) -> list[Route]:
@@ -221,6 +224,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
             parts,
             node.mirrors,
         ),
+        DeletionEndpoints(node, deletions, admission),
         SourceEndpoints(node, admission, http_metrics),
         SyncEndpoints(node, admission),
         preview_handler(node, admission, settings, now_ms),

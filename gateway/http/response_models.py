@@ -101,7 +101,10 @@ class ErasureNode(msgspec.Struct):
 
 
 class ErasureAnswer(msgspec.Struct, kw_only=True):
-    """`versioned_objects` has the URLs of deleted objects whose old versions must be purged from the bucket by hand."""
+    """`versioned_objects` has the URLs of deleted objects whose old versions must be purged from the bucket by hand.
+
+    Only the deletion of a time range has `from_ms` and `to_ms`.
+    """
 
     id: str
     is_over: bool
@@ -111,6 +114,8 @@ class ErasureAnswer(msgspec.Struct, kw_only=True):
     unknown_object_count: int
     unsearched_file_count: int
     is_unpropagated: bool = False
+    from_ms: int | None = None
+    to_ms: int | None = None
 
 
 class LaggingSource(msgspec.Struct):

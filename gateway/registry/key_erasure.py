@@ -7,6 +7,7 @@ also encoded with the topic's key schemas. Its materialized views are searched t
 
 import asyncio
 from base64 import b64encode
+from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from itertools import islice
@@ -37,6 +38,7 @@ from store.decoding.registry_framing import find_frame
 from store.decoding.schema_bundles import COPIED_PREFIX
 from store.decoding.schema_cache import SchemaCache, SchemaId, SchemaKind
 from store.errors import DamagedValueError, MissingSchemaError, RegistryAwayError, UnreadableSchemaError
+from store.model.events import TimeRange
 from store.records.erasures import unescape_key
 
 from .log import SchemasLog
@@ -50,7 +52,7 @@ SPELLINGS_MAX: Final = 1_000
 GUESSED_MAX: Final = 16
 # Avro's single-object encoding starts with this marker and a fingerprint of eight bytes.
 _SINGLE_OBJECT: Final = b"\xc3\x01"
-_EXACT_HINT: Final = "To erase a key by its exact bytes, use --key-file or key_base64."
+_EXACT_HINT: Final = "To give a key by its exact bytes, use --key-file or key_base64."
 
 
 class ErasedKey(NamedTuple):
@@ -114,8 +116,8 @@ class _KeySearch:
         match = self._wanted.match(key, fields := list_fields(content))
         if match is KeyMatch.PART:
             self.problem = (
-                f"it is only a part of some keys, which have the fields {_name_fields(frozenset(fields))}. Erase each"
-                " of those, given as a JSON object with all its fields."
+                f"it is only a part of some keys, which have the fields {_name_fields(frozenset(fields))}. Give each"
+                " of those as a JSON object with all its fields."
             )
         elif match is KeyMatch.ROUNDED:
             self.problem = "some keys have this number with other digits, such as 12.5 for 12.50 or 12.0 for 12."
@@ -199,6 +201,29 @@ class KeyEraser:
         )
         return ErasedKey(shown, [erasure_id for one in started for erasure_id in one.ids], warning if failure else "")
 
+    async def find_spellings(self, name: str, texts: Sequence[str], span: TimeRange) -> list[bytes]:
+        """Return the encoded forms of these keys among the events of a time range, for a deletion.
+
+        Raises InvalidRequestError if some keys cannot be compared, and the errors of a query.
+        """
+        registered, requested = self._lookup.registered, set[SchemaId]()
+        searches = [await anyio.to_thread.run_sync(_KeySearch, WantedKey(text), registered) for text in texts]
+        async with aclosing(self._scanner.scan_keys(name, span)) as pages:
+            async for records in pages:
+                for search in searches:
+                    missing = await run_slow_work(search.examine, records)
+                    await self._examine_missing(search, records, missing, requested)
+        for text, search in zip(texts, searches, strict=True):
+            subject = f"The records of {name!r} with the key {text!r} cannot be counted, because"
+            if len(shapes := _list_shapes(search.found)) > 1:
+                fields = _name_fields(frozenset[FieldSteps]().union(*shapes))
+                raise InvalidRequestError(
+                    f"{subject} it matches different fields ({fields}). Give it as a JSON object."
+                )
+            if search.problem:
+                raise InvalidRequestError(f"{subject} {search.problem} {_EXACT_HINT}")
+        return [key for search in searches for key in search.found]
+
     async def _search(self, name: str, search: _KeySearch, timeout_s: float) -> None:
         """Raises: one of `SCAN_ERRORS`, which include TimeoutError."""
         deadline_s, requested = asyncio.get_running_loop().time() + SEARCH_S, set[SchemaId]()
@@ -211,13 +236,19 @@ class KeyEraser:
                 missing = await run_slow_work(search.examine, records)
                 if (search.formats or missing) and not timeout.expired():
                     timeout.reschedule(deadline_s)
-                for schema_id in islice(missing - requested, SPELLINGS_MAX - len(requested)):
-                    requested.add(schema_id)
-                    search.formats.setdefault(_Format(schema_id), None)
-                    await self._lookup.load(schema_id)
-                if missing and (missing := await run_slow_work(search.examine, records)):
-                    schema_id = missing.pop()
-                    search.problem = f"some keys need schema {schema_id}: {self._lookup.explain_missing(schema_id)}."
+                await self._examine_missing(search, records, missing, requested)
+
+    async def _examine_missing(
+        self, search: _KeySearch, records: RecordParts, missing: set[SchemaId], requested: set[SchemaId]
+    ) -> None:
+        """Load the `missing` schemas that were not `requested` yet, and examine the records again."""
+        for schema_id in islice(missing - requested, SPELLINGS_MAX - len(requested)):
+            requested.add(schema_id)
+            search.formats.setdefault(_Format(schema_id), None)
+            await self._lookup.load(schema_id)
+        if missing and (missing := await run_slow_work(search.examine, records)):
+            schema_id = missing.pop()
+            search.problem = f"some keys need schema {schema_id}: {self._lookup.explain_missing(schema_id)}."
 
     async def _list_key_schemas(self, name: str) -> list[int]:
         if (built_in := self._lookup.built_in) is None or not built_in.identity:

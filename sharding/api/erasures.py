@@ -7,10 +7,12 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from store.model.events import TimeRange
+from store.model.ticks import Tick
 from store.records.erasure_ledger import LedgerEntry
 from store.records.erasures import Scope
 
 from .sources import SourceStatus
+from .topics import Topic
 
 DELETION_MIN_FORMAT: Final = 11
 SPLIT_PLACEHOLDERS_MAX: Final = 4_000_000
@@ -29,6 +31,14 @@ class Deletion:
     keys: Sequence[bytes] | None
     end_offsets: Sequence[int]
     record_count: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SplitPlaceholders:
+    """The number of events that were removed from the historic split that ends with `last_tick`."""
+
+    last_tick: Tick
+    placeholder_count: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,11 +126,22 @@ class ErasuresApi(Protocol):
         """Hide the records at once, and start deleting them from all disks. Repeating this deletes no more.
 
         Return the id for each key, or the only one, under which `list_erasures` reports the progress. The caller has
-        checked that the topic and the size allow a deletion (`sharding.services.deletions`).
+        checked that the topic and the size allow a deletion (`query.deletions.service`).
 
         Raises UnknownTopicError, InvalidRequestError, NotLeaderError, or OverloadedError if too many erasures are
         running.
         """
+        ...
+
+    async def check_may_delete(self, name: str) -> Topic:
+        """Return a topic if the data format and the topic's kind allow `delete_range`.
+
+        Raises UnknownTopicError, InvalidRequestError, InvalidTopicError for a mirror, or NotLeaderError.
+        """
+        ...
+
+    def count_placeholders(self, topic_id: bytes) -> list[SplitPlaceholders]:
+        """Return the placeholders of each historic split in this node's catalog, oldest first."""
         ...
 
     def get_deletion_number(self, topic_id: bytes) -> int:

@@ -20,10 +20,10 @@ from store.records.erasure_ledger import LEDGER_KEYS_MAX, LEDGER_MIN_FORMAT, Led
 from store.records.erasures import SALT_BYTES, Erasure, compute_digest
 
 from ..api.backups import PLACEHOLDER_KEY_PREFIX, RESTORE_FROM
-from ..api.erasures import DELETION_MIN_FORMAT, Deletion, DependentView, ErasureDescription
+from ..api.erasures import Deletion, DependentView, ErasureDescription, SplitPlaceholders
 from ..api.materialized import MATERIALIZED_MIN_FORMAT
 from ..api.sources import SourcesApi, SourceStatus
-from ..api.topics import OFFSETS_TOPIC
+from ..api.topics import OFFSETS_TOPIC, Topic
 from ..cluster.catalog import TopicRecord
 from ..cluster.erasure_commands import ChooseErasureSalt, RecordErasures
 from ..cluster.format_version import FormatVersion
@@ -37,9 +37,11 @@ from ..errors import (
     UnknownTopicError,
 )
 from ..shards.commands.erase import ERASURES_MAX, TOO_MANY, Erase
+from ..streams.runs.historic_splits import count_removed
 from ..topics.configs import is_restoring
 from ..topics.schemas_topic import check_unmanaged
 from .context import ErasureContext
+from .deletable_topics import DeletableTopics
 from .dependents import NamedView, list_dependents
 from .disk_check import DiskCheck
 from .eraser import Eraser
@@ -62,6 +64,8 @@ class ErasureService:
         self._times = FutureTimes(context)
         self.disk_check = DiskCheck(context, self._times)
         self.restrictions = PeerRestrictions(context, self.disk_check.hide_missed)
+        self._deletable = DeletableTopics(context, topics, formats)
+        self._list_published = context.list_published
         self._cluster = context.cluster
         self._submit = context.remote.storage.submit
         self._topics = topics
@@ -115,10 +119,7 @@ class ErasureService:
         record = self._get_record(name)
         if record.topic_id != deletion.topic_id:
             raise InvalidRequestError(f"Topic {name!r} was created again after its records were counted.")
-        if not await self._formats.wait_if_supported(DELETION_MIN_FORMAT):
-            raise InvalidRequestError(
-                f"Deleting a time range needs data format {DELETION_MIN_FORMAT}. Finish upgrading all nodes."
-            )
+        await self._deletable.check_format()
         if deletion.span.is_empty or len(deletion.end_offsets) > len(record.shards):
             raise InvalidRequestError("The time range is empty, or there are more end offsets than partitions.")
         if deletion.keys is None:
@@ -143,6 +144,15 @@ class ErasureService:
         await self._record(record.topic_id, [entry])
         hidden_ends = await self._submit_erasures(record, [erasure.with_end_offset(end) for end in ends])
         await self._record(record.topic_id, [LedgerEntry.of(erasure, now_ms, hidden_ends)])
+
+    async def check_may_delete(self, name: str) -> Topic:
+        return await self._deletable.check(name)
+
+    def count_placeholders(self, topic_id: bytes) -> list[SplitPlaceholders]:
+        return [
+            SplitPlaceholders(last_tick=manifest.last_tick.tick(), placeholder_count=count_removed([manifest]))
+            for manifest in self._list_published(topic_id)
+        ]
 
     def get_deletion_number(self, topic_id: bytes) -> int:
         ledger = self._cluster.catalog.ledgers.get(topic_id)

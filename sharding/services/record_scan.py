@@ -15,6 +15,7 @@ import anyio.to_thread
 
 from store.decoding.record_parts import EncodedRecords, RecordParts
 from store.errors import StoreError
+from store.model.events import TimeRange
 from store.model.queries import AnyOf, Condition, EventsQuery
 from store.records.batches import RecordPositions, locate_records, split_batches
 from store.runs.run_records import RunRecords
@@ -80,6 +81,14 @@ class RecordScanner:
                     yield _wrap_batch(batch)
         if failure is not None:
             raise failure
+
+    async def scan_keys(self, name: str, span: TimeRange) -> AsyncGenerator[RecordParts]:
+        """Yield the keys and headers of the events that a query of a time range sees."""
+        stream = await open_stream(self._node, name)
+        result = await stream.events(EventsQuery(span=span, columns=["_key", "_headers"]))
+        async with aclosing(cast("AsyncGenerator[pa.RecordBatch]", result.batches)) as batches:
+            async for batch in batches:
+                yield _wrap_batch(batch)
 
     async def _has_runs(self, topic: Topic) -> bool:
         await self._access.catalog_barrier()

@@ -3,7 +3,7 @@
 - `POST /topics/{topic}/erasures` takes `{"key": "text"}` or `{"key_base64": "…"}`. The records are already hidden when
   it responds with 202. `lagging_sources` names the edges whose backlog may have the key.
   A `key` is also erased where it is encoded as Avro, Protobuf or JSON, and `ids` then names all its erasures.
-- `GET /topics/{topic}/erasures` returns the progress on each node.
+- `GET /topics/{topic}/erasures` returns the progress on each node, also that of the deletions of time ranges.
 """
 
 from base64 import b64decode
@@ -96,7 +96,7 @@ class ErasureEndpoints:
 
     @ApiRoute("GET /topics/{topic}/erasures", Needs.DESCRIBE_TOPIC, ErasuresAnswer)
     async def list_erasures(self, request: Request) -> Response:
-        """Get the progress of a topic's erasures."""
+        """Get the progress of a topic's erasures and deletions."""
         found = await self.erasures.list_erasures(request.path_params["topic"])
         return JSONResponse({"erasures": [_erasure_json(one) for one in found]})
 
@@ -131,4 +131,5 @@ def _erasure_json(erasure: ErasureDescription) -> dict[str, object]:
         "unknown_object_count": erasure.unknown_object_count,
         "unsearched_file_count": erasure.unsearched_file_count,
         **({"is_unpropagated": True} if erasure.is_unpropagated else {}),
+        **({} if erasure.scope is None else {"from_ms": erasure.scope.first_ms, "to_ms": erasure.scope.end_ms}),
     }

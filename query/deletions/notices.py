@@ -1,0 +1,154 @@
+"""What a user should know before and after a deletion, and the statements that correct the materialized views."""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from sharding.api.materialized import QueryKind, ViewDefinition
+from sharding.api.node import NodeApi
+from sharding.api.partitions import OffsetRange
+from sharding.api.time_grids import find_window_end, round_down
+from sharding.api.topics import Topic
+from sharding.topics.configs import get_config, has_events, late_policy, makes_runs
+from store.model.events import TimeRange
+from store.model.ticks import LatePolicy
+from store.model.timestamps import format_timestamp_ms
+
+from ..sql.syntax.quoting import quote_literal, quote_name
+
+SHOWN_EDGES_MAX: Final = 10
+_PLAIN_NAME: Final = re.compile(r"[a-z_][a-z0-9_]*")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CountedRange:
+    """A count's input and result. `keys` are the stored spellings, and `last_ms` is the latest matching timestamp.
+
+    `offset_ranges` were read before the count, so only an open transaction keeps its `end_offsets` below their ends.
+    """
+
+    topic: Topic
+    span: TimeRange
+    keys: Sequence[bytes] | None
+    offset_ranges: Sequence[OffsetRange]
+    end_offsets: Sequence[int]
+    count: int
+    last_ms: int | None
+    watermark_ms: int | None
+    may_describe: Callable[[str], bool]
+
+
+async def list_notices(node: NodeApi, counted: CountedRange) -> list[str]:
+    """Return the notices to show before the question."""
+    notices = _explain_uncounted(node, counted)
+    if counted.count:
+        notices += _explain_watermark(counted, node.now_ms())
+        notices += await _explain_sync(node, counted)
+    return notices
+
+
+def _explain_uncounted(node: NodeApi, counted: CountedRange) -> list[str]:
+    ranges, notices = counted.offset_ranges, list[str]()
+    blocked = [str(index) for index, (_, end) in enumerate(ranges) if counted.end_offsets[index] < end]
+    if blocked:
+        notices.append(
+            f"An open transaction hides the newest records of these partitions: {', '.join(blocked)}. Those records"
+            " are neither counted nor deleted. If some are in the range, repeat this after the transaction has ended."
+        )
+    topic_id = counted.topic.topic_id.bytes
+    expired_ms = node.materialized.get_expired_ms(topic_id)
+    expired_ends = node.materialized.get_expired_offsets(topic_id)
+    outlive_history = any(log_start < end for (log_start, _), end in zip(ranges, expired_ends, strict=False))
+    if outlive_history and counted.span.first_ms <= expired_ms:
+        notices.append(
+            f"The history up to {format_timestamp_ms(expired_ms)} has expired, but consumers can still read some of its"
+            " records. Those of the range are not counted. They are deleted too, unless the count is 0."
+        )
+    return notices
+
+
+def _explain_watermark(counted: CountedRange, now_ms: int) -> list[str]:
+    configs, notices = counted.topic.configs, list[str]()
+    if _has_late_corrections(counted) and late_policy(configs) is LatePolicy.REJECT:
+        notices.append(
+            "The topic has late.policy=reject, so it would reject corrected records behind its watermark. Change that"
+            " setting before you load them."
+        )
+    if counted.last_ms is None or not makes_runs(configs):
+        return notices
+    is_ahead = counted.watermark_ms is None or counted.last_ms > counted.watermark_ms
+    if is_ahead:
+        origin = "the clock and the watermark" if counted.last_ms > now_ms else "the watermark"
+        notices.append(
+            f"Some of the events are ahead of {origin}. They are hidden at once, but stay on the disks until the"
+            f" watermark has passed {format_timestamp_ms(counted.last_ms)}."
+        )
+    return notices
+
+
+async def _explain_sync(node: NodeApi, counted: CountedRange) -> list[str]:
+    name, notices = counted.topic.name, list[str]()
+    if name in node.sync.list_topics():
+        notices.append("The topic is synced, and the cloud keeps the records that it has received. Delete there too.")
+    sources = [source for source in await node.sources.list_sources(name) if not source.is_retired]
+    if sources:
+        notices.append(
+            "Edges keep their own copies of the records, which `timesplit sync resume` can deliver again. Delete there"
+            " too."
+        )
+    end_ms = counted.span.end_ms
+    behind = [source.name for source in sources if source.watermark_ms is None or source.watermark_ms < end_ms - 1]
+    if behind:
+        more = f" and {len(behind) - SHOWN_EDGES_MAX:,} more" if len(behind) > SHOWN_EDGES_MAX else ""
+        notices.append(
+            f"These edges have not delivered the whole range yet: {', '.join(behind[:SHOWN_EDGES_MAX])}{more}. Their"
+            " later deliveries are stored, even in the range."
+        )
+    return notices
+
+
+def list_advice(counted: CountedRange, *, has_hidden_views: bool) -> list[str]:
+    """Return the sentences to show after the deletion."""
+    advice = ["Earlier backups keep the records. For personal data, use `timesplit erase`."]
+    if _has_late_corrections(counted):
+        advice.append(
+            "Corrected records will be late. Queries include them, but cep apps need"
+            " `timesplit cep backfill --include-late`."
+        )
+    if has_hidden_views:
+        advice.append("Materialized views that you may not describe also need a refresh. Their queries get a warning.")
+    return advice
+
+
+def _has_late_corrections(counted: CountedRange) -> bool:
+    configs = counted.topic.configs
+    follows_records = has_events(configs) and get_config(configs, "message.timestamp.type") == "CreateTime"
+    return follows_records and counted.watermark_ms is not None and counted.span.first_ms <= counted.watermark_ms
+
+
+def plan_refreshes(topic: str, span: TimeRange, definitions: Mapping[str, ViewDefinition]) -> dict[str, str]:
+    """Return a statement for each materialized view that builds on a topic, after that of the view's source."""
+    statements: dict[str, str] = {}
+    changed = {topic: span}
+    while changed:
+        sources, changed = changed, {}
+        for name, definition in definitions.items():
+            if definition.source in sources and name not in statements:
+                changed[name] = _find_changed_rows(definition, sources[definition.source])
+                statements[name] = _format_refresh(name, changed[name])
+    return statements
+
+
+def _find_changed_rows(definition: ViewDefinition, span: TimeRange) -> TimeRange:
+    query = definition.query
+    if query.kind is QueryKind.ROW:
+        return span
+    end_ms = find_window_end(query.grid, span.end_ms - 1 + query.lookback_ms)
+    return TimeRange(first_ms=round_down(query.grid, span.first_ms), end_ms=end_ms)
+
+
+def _format_refresh(name: str, span: TimeRange) -> str:
+    written = name if _PLAIN_NAME.fullmatch(name) else quote_name(name)
+    first, end = (quote_literal(format_timestamp_ms(time_ms)) for time_ms in (span.first_ms, span.end_ms))
+    return f"REFRESH MATERIALIZED VIEW {written} FROM {first} TO {end}"
