@@ -167,11 +167,12 @@ def apply_erasures(catalog: Catalog, topic: SurvivingTopic, recorded: Iterable[L
     changed = {one.digest for one in ledger.add(added)}
     entries = ledger.list_entries()
     for index, partition in enumerate(topic.partitions):
-        # A log that ends at an erasure's offset, or has gone back, may lack its command.
+        # A log that ends at an erasure's offset, or has gone back, may lack its command. So may any log lack that of a
+        # deletion, which can follow its end offset by any number of records.
         seen_end = 0 if is_merged or partition.chain.rollbacks else topic.log_ends.get(index, 0)
         erasures = (one.to_erasure(index) for one in entries)
         partition.chain.reopen_erasures(
-            one for one in erasures if one.end_offset and (one.digest in changed or one.end_offset >= seen_end)
+            one for one in erasures if one.scope is not None or one.digest in changed or one.end_offset >= seen_end
         )
     ledger.clamp([one.end_offset for one in topic.partitions])
     return unknown_count

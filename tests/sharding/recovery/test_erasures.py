@@ -8,6 +8,7 @@ from sharding.cluster.catalog import Catalog
 from sharding.recovery.erasures import apply_missed_cuts, extend_foreign, list_recorded, record_fork
 from sharding.remote.journal import Journal, JournalHead, JournalTopic
 from sharding.shards.arrival_times import ArrivalTimes
+from store.model.events import TimeRange
 from store.records.erasure_ledger import LEDGER_MIN_FORMAT, ErasureLedger, LedgerEntry
 from store.records.erasures import Erasure
 
@@ -78,3 +79,11 @@ def test_a_logs_own_erasure_is_cut_only_for_the_files_of_a_later_rollback(source
     apply_missed_cuts(catalog, topic, ledger.list_entries() if source == "journal" else ())
     assert [one.end_offset for one in (*chain.open_erasures, *ended[0])] == [erased_end] * 2
     assert bool(topic.report.losses) == (erased_end == 50)
+
+
+def test_a_successors_deletion_is_never_extended_over_a_longer_log():
+    hour_ms = 3_600_000
+    entry = LedgerEntry.of(Erasure.of_range(TimeRange(first_ms=0, end_ms=1)), 5 * hour_ms, [50])
+    topic = Mock(partitions=[Mock(end_offset=100)], log_ends={0: 100}, report=Mock(losses=[]))
+    topic.partitions[0].shard.state.clocks = ArrivalTimes([(1, 1, hour_ms)])
+    assert extend_foreign(Catalog(), topic, [entry], 9 * hour_ms) == [entry]
