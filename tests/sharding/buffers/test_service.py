@@ -36,6 +36,8 @@ from store.model.events import Record
 from store.records.batches import encode_batch
 from store.records.erasures import SALT_BYTES, Erasure
 from tests.support.node_cluster import NodeCluster, NodeInstance, node_cluster, wall_ms
+from tests.support.range_deletions import delete_range
+from tests.support.transactions import committed_records
 
 pytestmark = pytest.mark.virtual_time
 LONG = "60000"
@@ -448,3 +450,15 @@ async def test_acknowledged_records_are_stored_once_across_link_failures_and_lea
         stored = times(cluster)
         assert len(stored) == len(set(stored))
         assert set(stored) >= set(acknowledged) != set()
+
+
+async def test_a_deletion_spares_the_records_that_were_buffered_after_its_count() -> None:
+    async with node_cluster(1) as cluster:
+        topic = await create(cluster, buffer_ms=LONG)
+        await buffer(cluster[1], 10, 20)
+        await cluster.node(1).buffers.flush(topic.topic_id)
+        await buffer(cluster[1], 10, 11)
+        await delete_range(cluster.node(1), "t", 10, 20, ends=[2])
+        await cluster.node(1).buffers.flush(topic.topic_id)
+        stored = await committed_records(cluster[1].partition("t"))
+        assert [(record.offset, record.timestamp_ms) for record in stored] == [(1, 20), (2, 10), (3, 11)]

@@ -11,6 +11,7 @@ from sharding.api.topics import NewTopic
 from store.model.events import Record
 from tests.support.backup_nodes import backup_nodes
 from tests.support.memory_bucket import MemoryBucket
+from tests.support.range_deletions import delete_range
 from tests.support.spread_cluster import spread_cluster
 from tests.support.wired_nodes import WiredNodes
 from tests.timesplit.copies.test_topic_copy import CopyOptions, copy
@@ -105,3 +106,14 @@ async def test_a_recovered_mirror_continues_at_its_end_and_must_catch_up_again(t
         assert node.mirrors.find_state(node.topics.get("t").topic_id).caught_up_ms is None
         await node.mirrors.load([make_load(node.topics.get("t").topic_id, 0, 8, 12, ROWS)])
         assert await read_topic(node, "t") == ROWS
+
+
+@pytest.mark.virtual_time
+async def test_a_promoted_mirror_loses_a_deleted_range_between_its_gaps(tmp_path):
+    async with spread_cluster(tmp_path, 1) as nodes:
+        node, topic_id = nodes.node(1), (await follow(nodes, [5], STREAM)).topic_id
+        await send(nodes, make_load(topic_id, 0, 5, 12, ROWS), MirrorMark(topic_id, node.now_ms(), is_last=True))
+        await node.mirrors.promote("t", [12])
+        await delete_range(node, "t", 6_000, 10_000)
+        await nodes.wait_until_erased("t")
+        assert [record.offset for record in await read_topic(node, "t")] == [5, 10]

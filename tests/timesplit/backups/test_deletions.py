@@ -7,11 +7,11 @@ import sys
 
 import pytest
 
-from sharding.api.erasures import Deletion
 from sharding.erasure.service import ErasureService
 from store.model.events import Record, TimeRange
 from tests.support.backup_nodes import backup_nodes
 from tests.support.last_release import export_last_release
+from tests.support.range_deletions import delete_range
 from timesplit.backups import deletions, save
 from timesplit.backups.layout import DELETIONS_FORMAT, LEDGERS_FORMAT, read_backup
 from timesplit.backups.save import ATTEMPTS_MAX, IncompleteBackupError
@@ -29,11 +29,7 @@ both_kinds = pytest.mark.parametrize("configs", [{}, STREAM], ids=["plain", "str
 
 
 async def delete(nodes, name, span=SPAN, keys=None):
-    node = nodes.node(1)
-    topic = node.topics.get(name)
-    ends = [node.partitions.get(topic, index).high_watermark for index in range(topic.partition_count)]
-    deletion = Deletion(topic_id=topic.topic_id.bytes, span=span, keys=keys, end_offsets=ends, record_count=2)
-    await node.erasures.delete_range(name, deletion)
+    await delete_range(nodes.node(1), name, span.first_ms, span.end_ms, keys=keys)
 
 
 async def correct(nodes, name):

@@ -25,6 +25,7 @@ from tests.support.disk_bytes import files_with
 from tests.support.fake_clock import FakeClock
 from tests.support.file_collection import collect_files
 from tests.support.iceberg_runs import EVENTS, NAME, Runs, export_as_format_6
+from tests.support.range_deletions import delete_range
 from tests.timesplit.iceberg.test_tables import catalog, matches_runs, on_both_catalogs, server
 from timesplit.iceberg import data_files, snapshots
 from timesplit.iceberg.catalogs import IcebergError
@@ -377,3 +378,26 @@ def test_precise_timestamps_keep_every_digit(catalog, runs, unit, is_linked):
     assert rows["t.at[0]"].type == (pa.timestamp("us", "UTC") if is_linked else pa.int64())
     assert rows["t.at[0]"].cast(pa.int64()).to_pylist() == rows["qty"].to_pylist() != []
     assert rows["raw"].to_pylist() == [str(qty) for qty in rows["qty"].to_pylist()]
+
+
+async def test_a_deleted_range_leaves_the_exported_files_and_the_next_export(catalog, tmp_path):
+    async with packing_node(tmp_path, FakeClock()) as node:
+        topic, times = await node.create(**CONFIGS), []
+        exports = exports_folder(tmp_path / "topics", topic.topic_id.bytes)
+
+        def export_now():
+            folder, splits = tmp_path / "topics" / str(topic.topic_id), node.node.streams.get("t").splits()
+            paths = [folder / str(split.number) / name for split in splits for name in split.files]
+            export(catalog, NAME, ExportSource(topic="t", topic_id=str(topic.topic_id), runs=paths, exports=exports))
+            return sorted(catalog.load_table(NAME).scan().to_arrow()["_offset"].to_pylist())
+
+        for _ in range(3):
+            times.append(node.clock.now_ms())
+            await node.append(topic, 0, [times[-1], times[-1] + 1])
+            await node.settle(topic)
+            await node.seal(topic)
+        assert export_now() == [*range(6)]
+        await delete_range(node.node, "t", times[0] + 1, times[2])
+        await wait_for_erasure(node, topic)
+        assert sum(pq.read_metadata(path).num_rows for path in find_paths(exports, "*/*.parquet")) == 2
+        assert export_now() == [0, 4, 5]
