@@ -3,7 +3,7 @@
 from collections.abc import Generator
 from contextlib import contextmanager
 
-from query.materialized.definition.statements import DropView, ViewStatement
+from query.materialized.definition.statements import DropView, RefreshView, ViewStatement
 from sharding.access.interfaces import Requester
 from sharding.errors import ForbiddenError, ShardingError
 from store.inspection.topic_warnings import TopicWarning
@@ -17,8 +17,7 @@ def audit_statement(audit: AuditLog, statement: ViewStatement, requester: Reques
 
     The caller adds the notices of the statement to the list, because they name the other topics that it has changed.
     """
-    verb = "drop" if isinstance(statement, DropView) else "create or replace" if statement.may_replace else "create"
-    subject = str(requester.principal), requester.host, f"{verb} materialized view {'.'.join(statement.path)!r}"
+    subject = str(requester.principal), requester.host, _describe(statement)
     try:
         yield (notices := list[TopicWarning]())
     except ForbiddenError:
@@ -29,3 +28,12 @@ def audit_statement(audit: AuditLog, statement: ViewStatement, requester: Reques
         audit.record(*subject, AuditOutcome.FAILED, detail)
         raise
     audit.record(*subject, AuditOutcome.DONE, "; ".join(f"{one.topic}: {one.cause}" for one in notices))
+
+
+def _describe(statement: ViewStatement) -> str:
+    view = f"materialized view {'.'.join(statement.path)!r}"
+    if isinstance(statement, DropView):
+        return f"drop {view}"
+    if isinstance(statement, RefreshView):
+        return f"refresh {view} from {statement.first!r} to {statement.end!r}"
+    return f"create or replace {view}" if statement.may_replace else f"create {view}"

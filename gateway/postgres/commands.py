@@ -8,7 +8,13 @@ from enum import StrEnum
 from itertools import islice
 from typing import Final
 
-from query.materialized.definition.statements import DropView, ViewStatement, parse_view_statement
+from query.materialized.definition.statements import (
+    CreateView,
+    DropView,
+    RefreshView,
+    ViewStatement,
+    parse_view_statement,
+)
 from query.sql.syntax.lexer import iter_tokens, tokenize
 
 from .errors import READ_ONLY_MESSAGE, PostgresError, SqlState
@@ -53,8 +59,12 @@ class Verb(StrEnum):
     CLOSE = "CLOSE CURSOR"
     CREATE_VIEW = "CREATE MATERIALIZED VIEW"
     DROP_VIEW = "DROP MATERIALIZED VIEW"
+    REFRESH_VIEW = "REFRESH MATERIALIZED VIEW"
     NOTHING = "NOTHING"
     """A command that has no effect here, such as UNLISTEN. Its name is its tag."""
+
+
+_VIEW_VERBS: Final = {CreateView: Verb.CREATE_VIEW, DropView: Verb.DROP_VIEW, RefreshView: Verb.REFRESH_VIEW}
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +97,7 @@ def parse_command(text: str) -> Command | None:
     word = "" if first is None else first[0].lower()
     if first is not None and word in WRITES:
         if (change := parse_view_statement(text[first.start() :])) is not None:
-            return Command(Verb.DROP_VIEW if isinstance(change, DropView) else Verb.CREATE_VIEW, change=change)
+            return Command(_VIEW_VERBS[type(change)], change=change)
         raise PostgresError(SqlState.READ_ONLY, READ_ONLY_MESSAGE)
     if word in UNSUPPORTED:
         raise PostgresError(SqlState.NOT_SUPPORTED, f"{word.upper()} is not supported. Send a query.")

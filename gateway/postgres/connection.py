@@ -11,7 +11,7 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Final
 
-from query.materialized.definition.statements import DropView, ViewStatement
+from query.materialized.definition.statements import CreateView, ViewStatement
 from query.materialized.service import MaterializedViews
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.service import SqlService
@@ -188,8 +188,8 @@ class PostgresConnection:
                 metrics.queries_running -= 1
 
     async def _change_view(self, statement: ViewStatement, dialect: PostgresDialect) -> list[str]:
-        # DROP plans no query, and needs no Read ACL.
-        admission = nullcontext() if isinstance(statement, DropView) else self._admit()
+        # Only CREATE plans a query as its client, and needs a Read ACL.
+        admission = self._admit() if isinstance(statement, CreateView) else nullcontext()
         with admission, audit_statement(self._services.audit, statement, self._requester) as notices:
             notices.extend(await self._services.views.execute(statement, self._requester, dialect))
         return [one.message for one in notices]

@@ -29,7 +29,8 @@ class Session:
 
     `send` applies backpressure, and cancels the caller if the connection ends. `admit` is entered for as long as a
     query is planned or holds a result, and may raise to reject it. `on_error` sees each error that the client receives.
-    A result that the client does not read for `stall_s` is closed. `change_view` creates or drops a materialized view.
+    A result that the client does not read for `stall_s` is closed. `change_view` executes the statement of a
+    materialized view.
     """
 
     def __init__(  # noqa: PLR0913 - a client and the hooks of its connection

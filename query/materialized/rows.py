@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from sharding.api.materialized import QueryKind, StepQuery
+from sharding.api.time_grids import END_MS, FIRST_MS, is_window_start
 from sharding.topics.batch_builder import RecordColumns, build_batches
 from store.encoding.compression import Compression, compress
 from store.errors import InvalidQueryError
@@ -25,8 +26,7 @@ from store.records.batches import HEADER_BYTES, assemble_batch, read_header
 
 from ..json_columns import encode_objects
 from ..time_json import format_timestamps
-from .step_sql import END_MS, FIRST_MS, ORDER_COLUMNS, read_zone
-from .time_grids import is_window_start
+from .step_sql import ORDER_COLUMNS, read_zone
 
 SLICE_BYTES: Final = 2 << 20
 _ARROW_TYPES: Final = {

@@ -1,4 +1,4 @@
-"""Authorizes and executes CREATE and DROP MATERIALIZED VIEW, for the listeners and the embedded database."""
+"""Authorizes and executes CREATE, DROP and REFRESH MATERIALIZED VIEW, for the listeners and the embedded database."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import dataclasses
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from datetime import UTC
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -36,8 +37,8 @@ from ..sql.binding.postgres.dialect import PostgresDialect
 from ..sql.binding.table_names import TableResolver
 from ..sql.service import SqlService
 from ..sql.syntax.errors import reject_deep_statements
-from .definition.dependents import describe_blocked
-from .definition.statements import DIALECT_COMMENT, CreateView, DropView, ViewStatement
+from .definition.dependents import describe_blocked, list_outdated_dependents
+from .definition.statements import DIALECT_COMMENT, CreateView, DropView, RefreshView, ViewStatement
 from .steps.scheduler import ViewScheduler
 
 if TYPE_CHECKING:
@@ -61,6 +62,7 @@ class MaterializedViews:
         self.scheduler = ViewScheduler(node, sql, now_ms=now_ms, is_embedded=is_embedded)
         self._node = node
         self._sql = sql
+        node.materialized.serve_refreshes(self.scheduler.refresh)
 
     async def execute(
         self, statement: ViewStatement, requester: Requester | None, dialect: PostgresDialect | None = None
@@ -97,6 +99,8 @@ class MaterializedViews:
         name, notices = self._resolve_name(statement.path, requester, dialect), list[TopicWarning]()
         if isinstance(statement, DropView):
             notices = await self._drop(name, statement, requester)
+        elif isinstance(statement, RefreshView):
+            notices = await self._refresh(name, statement, requester, dialect)
         elif statement.may_replace and (view := self._node.topics.find(name)) is not None and view.is_materialized:
             notices = await self._replace(view, statement, requester, dialect)
         else:
@@ -223,6 +227,25 @@ class MaterializedViews:
             raise InvalidQueryError(f"Topic {name!r} is not a materialized view, so SQL cannot drop it.")
         await self._node.topic_admin.delete_topic(name)
         return _warn_blocked(name, "dropped", describe_blocked(self._node, view, None, requester))
+
+    async def _refresh(
+        self, name: str, statement: RefreshView, requester: Requester | None, dialect: PostgresDialect | None
+    ) -> list[TopicWarning]:
+        self._authorize(requester, name, Operation.ALTER, Operation.DELETE)
+        wanted = statement.to_range(UTC if dialect is None else dialect.zone)
+        view = self._node.topics.find(name)
+        if view is None:
+            raise UnknownTopicError(f"The materialized view {name!r} does not exist.")
+        if not view.is_materialized:
+            raise InvalidQueryError(f"Topic {name!r} is not a materialized view, so it cannot be refreshed.")
+        result = await self._node.materialized.refresh(view.topic_id.bytes, wanted)
+        if result.error:
+            raise InvalidQueryError(
+                f"Cannot refresh the materialized view {name!r}, which is unchanged. {result.error}"
+            )
+        if result.span.is_empty:
+            return []
+        return list_outdated_dependents(self._node, name, result.span, requester)
 
     def _authorize(self, requester: Requester | None, name: str, *operations: Operation) -> None:
         """As for other topics, `Create` and `Delete` may also be granted on the cluster."""

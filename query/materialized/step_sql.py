@@ -11,6 +11,7 @@ from typing import Final
 from zlib import crc32
 
 from sharding.api.materialized import ZONE_PREFIX, QueryKind, StepQuery, ViewDefinition
+from sharding.api.time_grids import FIRST_MS
 from store.model.events import TimeRange
 from store.model.timestamps import format_timestamp_ms
 
@@ -30,9 +31,6 @@ PATTERN_TABLE: Final = f"{RESERVED_PREFIX}matches"
 CACHED_TEMPLATES: Final = 1_024
 ORDER_COLUMNS: Final = ("_partition", "_offset")
 """Further result columns of row queries and deduplications. They order rows of the same time, and are not stored."""
-FIRST_MS: Final = -62_135_596_800_000
-END_MS: Final = 253_402_214_400_000
-"""Steps end within the years that a literal can have. The first step has no lower bound."""
 
 
 def read_zone(query: StepQuery) -> tzinfo:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, Protocol
 
 import msgspec
 
-from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
 from store.runs.manifest import SplitManifest
 
 MATERIALIZED_MIN_FORMAT: Final = 8
@@ -18,6 +18,8 @@ ZONE_MIN_FORMAT: Final = 9
 LOOKUP_STATE_MIN_FORMAT: Final = 10
 Ranges = tuple[tuple[int, int], ...]
 """Sorted and disjoint half-open time ranges."""
+DeletionNumbers = tuple[tuple[bytes, int], ...]
+"""Topic ids, each with the number of an entry in its erasure ledger."""
 RANGES_MAX: Final = 64
 PAST_POSITIONS_MAX: Final = 256
 CHANGING: Final = "A statement is changing its columns. If that has failed, run CREATE OR REPLACE MATERIALIZED VIEW."
@@ -196,6 +198,12 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """The number of events that an inner join has dropped, because no row of a lookup table matched. Format 10."""
     has_mirrored_events: bool = False
     """Whether a step has read the source while that was a mirror. Format 10."""
+    deletion_numbers: DeletionNumbers = ()
+    """The latest deletions that `outdated` includes, in the source and in each topic below it. Format 11."""
+    outdated: Ranges = ()
+    """The rows of these times may rest on events that have been deleted since. Format 11."""
+    refresh_count: int = 0
+    """The number of times that REFRESH has replaced rows. Format 11."""
 
     def list_missed(self) -> Ranges:
         """Return ranges that cover the missed events. Before data format 9, only their extremes are known."""
@@ -215,6 +223,14 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
             has_mirrored_events=False,
         )
 
+    def drop_format_11(self) -> ViewPosition:
+        return msgspec.structs.replace(self, deletion_numbers=(), outdated=(), refresh_count=0)
+
+    @property
+    def written_before_ms(self) -> int:
+        """The time from which the view has no rows."""
+        return self.complete_before_ms + 1 if self.partial_offsets else self.complete_before_ms
+
     @property
     def has_started(self) -> bool:
         return self.complete_before_ms > TIMESTAMP_MS_MIN
@@ -233,14 +249,26 @@ class ViewStatus(msgspec.Struct, array_like=True, frozen=True):
     """The rows of the position are exactly those below this offset. It needs data format 9."""
 
 
+class RefreshResult(msgspec.Struct, array_like=True, frozen=True):
+    """The range whose rows a refresh has replaced, which may be empty. With an `error`, it has changed nothing."""
+
+    span: TimeRange
+    error: str = ""
+
+
+RefreshHandler = Callable[[bytes, TimeRange], Awaitable[RefreshResult]]
+
+
 class StepWriter(Protocol):
     """One step's access to a materialized view on its leader. Open it before the step reads the source."""
 
     @property
     def position(self) -> ViewPosition: ...
 
-    async def commit(self, batches: Sequence[memoryview], position: ViewPosition) -> None:
-        """Commit record batches and the next position in one log entry.
+    async def commit(
+        self, batches: Sequence[memoryview], position: ViewPosition, replaced: TimeRange | None = None
+    ) -> None:
+        """Commit record batches and the next position in one log entry, which also deletes the `replaced` rows.
 
         Raises ChangedMeanwhileError after a new definition, position, leader or erasure, and the errors of an append.
         """
@@ -270,6 +298,30 @@ class MaterializedApi(Protocol):
 
     async def fetch_status(self, topic_id: bytes) -> ViewStatus:
         """Ask the leader for the status, with a committed position. Raises: NotLeaderError, UnknownTopicError."""
+        ...
+
+    async def refresh(self, topic_id: bytes, span: TimeRange) -> RefreshResult:
+        """Have the leader replace the rows of a range. Raises: NotLeaderError, UnknownTopicError."""
+        ...
+
+    def serve_refreshes(self, handler: RefreshHandler) -> None:
+        """Set the function that executes the refreshes of the materialized views that this node leads."""
+        ...
+
+    def find_refresh_obstacle(self, topic_id: bytes) -> str:
+        """Return why the leader cannot delete a view's rows now, or an empty text."""
+        ...
+
+    async def record_refreshes(self, topic_id: bytes) -> None:
+        """Add a led view's open deletions to its ledger, from which the views above learn of them."""
+        ...
+
+    def mark_deletions(self, definition: ViewDefinition, position: ViewPosition) -> ViewPosition:
+        """Return the position with the marks of all deletions that this node's catalog has."""
+        ...
+
+    def find_erasure_ms(self, topic_id: bytes, key: bytes) -> int | None:
+        """Return when a key was last erased in a topic. Any thread may call this."""
         ...
 
     def list_led(self) -> Mapping[str, ViewStatus]:

@@ -9,18 +9,33 @@ from uuid import UUID
 import anyio.to_thread
 from msgspec.structs import replace
 
+from store.model.events import TimeRange
 from store.records.batches import time_bounds, validate_batch
+from store.records.erasure_ledger import LedgerEntry
+from store.records.erasures import Erasure
 from store.runs.manifest import SplitManifest
 
-from ..api.materialized import LOOKUP_STATE_MIN_FORMAT, ZONE_MIN_FORMAT, ViewDefinition, ViewPosition, ViewStatus
+from ..api.erasures import DELETION_MIN_FORMAT
+from ..api.materialized import (
+    LOOKUP_STATE_MIN_FORMAT,
+    ZONE_MIN_FORMAT,
+    RefreshHandler,
+    RefreshResult,
+    ViewDefinition,
+    ViewPosition,
+    ViewStatus,
+)
 from ..cluster.catalog_commands import ReplaceViewDefinition
+from ..cluster.erasure_commands import RecordErasures
 from ..cluster.metadata_changes import MetadataChanges
 from ..cluster.shard_access import ShardAccess
 from ..errors import ChangedMeanwhileError, HandingOverError, NotLeaderError, ShardingError
 from ..runtime.leader_calls import LeaderCall, call_leader, serve_leader, to_partition
 from ..runtime.rpc_codecs import Msgpack
+from ..shards.commands.erase import ERASURES_MAX, ReopenErasures
 from ..shards.commands.materialized import SetViewPosition
 from ..shards.read_barriers import wait_for_barrier
+from ..streams.deletion_marks import mark_deletions, note_deletions
 from ..streams.time_services import TimeServices
 
 COMMIT_TIMEOUT_S: Final = 15.0
@@ -28,6 +43,14 @@ READ_VIEW_STATUS: Final = LeaderCall(
     231, to_partition(Msgpack[int](int)), ViewStatus, timeout_ms=5_000, is_idempotent=True, min_format=8
 )
 """The payload is a version of the definition, which the leader applies before it responds."""
+REFRESH_VIEW: Final = LeaderCall(
+    236,
+    to_partition(Msgpack[TimeRange](TimeRange)),
+    RefreshResult,
+    timeout_ms=180_000,
+    is_idempotent=True,
+    min_format=DELETION_MIN_FORMAT,
+)
 
 
 class MaterializedViewStore:
@@ -39,7 +62,9 @@ class MaterializedViewStore:
         self._time = time
         self._definitions: tuple[int, Mapping[str, ViewDefinition]] = -1, {}
         self._reports: dict[bytes, tuple[str, int | None]] = {}
+        self._refresh_handler: RefreshHandler | None = None
         serve_leader(access.rpc, READ_VIEW_STATUS, self._serve_status)
+        serve_leader(access.rpc, REFRESH_VIEW, self._serve_refresh)
 
     def list_definitions(self) -> Mapping[str, ViewDefinition]:
         catalog = self._access.catalog
@@ -80,6 +105,58 @@ class MaterializedViewStore:
             raise NotLeaderError(is_rejected=True)
         end_offset = chain.newest.committed_offset if self._access.may_use(ZONE_MIN_FORMAT) else None
         return replace(self._make_status(topic_id.bytes, chain.view_position), end_offset=end_offset)
+
+    async def refresh(self, topic_id: bytes, span: TimeRange) -> RefreshResult:
+        if not self._access.may_use(DELETION_MIN_FORMAT):
+            return RefreshResult(span, f"That needs data format {DELETION_MIN_FORMAT}. Finish upgrading all nodes.")
+        find_leader = partial(self._access.find_partition_leader, topic_id, 0)
+        result = await call_leader(self._access.rpc, REFRESH_VIEW, (UUID(bytes=topic_id), 0, span), find_leader)
+        await self.catch_up()
+        return result
+
+    def serve_refreshes(self, handler: RefreshHandler) -> None:
+        self._refresh_handler = handler
+
+    async def _serve_refresh(self, topic_id: UUID, _partition: int, span: TimeRange) -> RefreshResult:
+        await self.catch_up()
+        shard, _ = self._access.get_shard_and_chain(topic_id.bytes, 0)
+        if not shard.is_leader or self._refresh_handler is None:
+            raise NotLeaderError(is_rejected=True)
+        return await self._refresh_handler(topic_id.bytes, span)
+
+    def find_refresh_obstacle(self, topic_id: bytes) -> str:
+        if topic_id in self._access.catalog.sync.destinations:
+            return (
+                "It is synced to a cloud, which would keep the old rows beside the new ones. To correct both sides,"
+                " remove the sync, refresh the view, and correct the cloud's topic with `timesplit delete`."
+            )
+        _, chain = self._access.get_shard_and_chain(topic_id, 0)
+        if len(chain.open_erasures) >= ERASURES_MAX:
+            return (
+                f"It has {ERASURES_MAX} open erasures and refreshes. Wait until some have ended. They stay open while a"
+                " node that may have the rows is down: start that node, or unregister it."
+            )
+        return ""
+
+    async def record_refreshes(self, topic_id: bytes) -> None:
+        _, chain = self._access.get_shard_and_chain(topic_id, 0)
+        known = self._access.catalog.get_ledger(topic_id).entries
+        for deletion in (erasure for erasure in chain.open_erasures if erasure.scope is not None):
+            entry = known.get(deletion.digest)
+            if entry is None or entry.to_erasure(0).end_offset < deletion.end_offset:
+                await self._record_deletion(topic_id, deletion)
+
+    async def _record_deletion(self, topic_id: bytes, deletion: Erasure) -> None:
+        entry = LedgerEntry.of(deletion, self._access.now_ms(), [deletion.end_offset])
+        await self._changes.submit(RecordErasures(topic_id, (entry,)), may_repeat=True)
+
+    def mark_deletions(self, definition: ViewDefinition, position: ViewPosition) -> ViewPosition:
+        catalog = self._access.catalog
+        # A view that is new, or has been given another source, has no rows from the earlier deletions of that.
+        return note_deletions(catalog, mark_deletions(catalog, definition.query, position), definition.source_id)
+
+    def find_erasure_ms(self, topic_id: bytes, key: bytes) -> int | None:
+        return self._access.catalog.get_ledger(topic_id).find_time_ms(key)
 
     def _get_version(self, topic_id: bytes) -> int:
         definition = _find_definition(self._access, topic_id)
@@ -150,7 +227,9 @@ class ShardStepWriter:
             and _find_definition(self._access, self._topic_id) == self._definition
         )
 
-    async def commit(self, batches: Sequence[memoryview], position: ViewPosition) -> None:
+    async def commit(
+        self, batches: Sequence[memoryview], position: ViewPosition, replaced: TimeRange | None = None
+    ) -> None:
         headers = [validate_batch(one) for one in batches]
         bounds = (time_bounds(one, header) for one, header in zip(batches, headers, strict=True))
         is_compressed = any(one.codec for one in headers)
@@ -166,10 +245,15 @@ class ShardStepWriter:
             position = position.drop_format_10()
         if batches and shard.is_clock_due(now_ms):
             shard.append_clock(now_ms)
+        old_end_offset = chain.newest.next_offset
         with shard.one_entry():
             for at, (batch, header, (least_ms, _)) in enumerate(zip(batches, headers, times, strict=True)):
                 # Only the first batch may be rejected, because nothing may separate rows from their position.
                 shard.append(chain, batch, header, least_ms=least_ms, acks=-1, on_done=_ignore, is_promised=at > 0)
+            if replaced is not None:
+                # It follows the rows, so that it never takes effect without them. Unlike `Erase`, it cannot fail.
+                deletion = Erasure.of_range(replaced).with_end_offset(old_end_offset)
+                shard.submit(ReopenErasures(self._topic_id, 0, (deletion,))).add_done_callback(_ignore_outcome)
             committed = shard.submit(SetViewPosition(self._topic_id, position))
         committed.add_done_callback(lambda _: self._on_commit(self._topic_id))
         await asyncio.wait([committed], timeout=COMMIT_TIMEOUT_S)
@@ -183,3 +267,9 @@ def _find_definition(access: ShardAccess, topic_id: bytes) -> ViewDefinition | N
 
 
 def _ignore(_result: object) -> None: ...
+
+
+def _ignore_outcome(outcome: asyncio.Future[object]) -> None:
+    """The position is in the same entry, and its future reports a failure."""
+    if not outcome.cancelled():
+        outcome.exception()

@@ -25,6 +25,7 @@ from store.query.prefix_cache import PrefixCache
 from store.runs.manifest import SplitManifest
 
 from ..api.backups import Origin
+from ..api.materialized import ViewPosition
 from ..cluster.catalog import Catalog, HolderRecord, TopicRecord
 from ..cluster.catalog_commands import PublishRun, ReplaceRuns, ReportLoss
 from ..cluster.remote_catalog import RemoteSplit
@@ -61,8 +62,10 @@ from ..topics.configs import (
     reads_lines,
     skipped_schemas,
 )
+from .deletion_marks import mark_deletions
 from .index_build import IndexBuild
 from .live_index import LiveTopic
+from .materialized_warnings import list_view_warnings, list_widening_warnings
 from .mirror_warnings import list_mirror_warnings
 from .runs.historic_splits import HistoricSplit, TopicHistory
 from .runs.retention import HistoryBounds
@@ -416,10 +419,15 @@ class LocalTopics:
     def list_mirror_warnings(self, name: str, span: TimeRange, complete_before_ms: int | None) -> list[TopicWarning]:
         return list_mirror_warnings(self._node.catalog, name, span, complete_before_ms, self._node.now_ms())
 
-    def get_view_template(self, name: str) -> str:
-        """Return the stored SQL of a materialized view, or an empty text for another topic."""
+    def list_view_warnings(self, name: str, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:
+        """Return the warnings of a materialized view, including those of deletions that no step has seen."""
         topic = self._node.catalog.find_topic(name)
-        return "" if topic is None or topic.materialized is None else topic.materialized.query.template
+        if topic is None or topic.materialized is None:
+            return []
+        query = topic.materialized.query
+        position = mark_deletions(self._node.catalog, query, position)
+        widened = list_widening_warnings(name, query.template, position, span)
+        return widened + list_view_warnings(name, query.kind, position, span)
 
     def has_backlog(self, topic: StreamTopic) -> bool:
         return topic.is_mirror and topic.topic_id in self._node.catalog.backlog_ms

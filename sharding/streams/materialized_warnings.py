@@ -1,5 +1,7 @@
 """The data warnings of a materialized view, which come from its position. They never quote the source. Pure."""
 
+from typing import Final
+
 from msgspec.structs import astuple, replace
 
 from store.inspection.topic_warnings import TopicWarning, make_warning
@@ -8,29 +10,42 @@ from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.identifiers import quote_name
 from store.model.timestamps import format_timestamp_ms
 
-from ..api.materialized import Tally, ViewPosition
+from ..api.materialized import QueryKind, Tally, ViewPosition
+from ..api.range_sets import intersect_ranges
 from ..api.widened_inputs import parse_note
+from .deletion_marks import format_refresh
+
+STATEMENTS_MAX: Final = 4
 
 
-def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:
+def list_view_warnings(name: str, kind: QueryKind, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:
     """Return the warnings for a query of this time range."""
     inclusion = (
         f'{"After the repair, and except" if position.is_blocked else "Except"} for patterns, "{name}.__current"'
         " includes them in the windows that the source still has whole, unless the query or the joined rows have"
-        " changed. Dropping and creating the views stores them, but loses the rows whose events have expired."
+        " changed."
     )
+    missed = position.missed
+    if kind is QueryKind.WINDOW and not intersect_ranges(position.list_missed(), ((span.first_ms, span.end_ms),)):
+        missed = Tally()
     faults: list[tuple[WarningCode, Tally, str, str]] = [
         (
             WarningCode.VIEW_MISSED_EVENTS,
-            position.missed,
+            missed,
             f"lacks {position.missed.count:,} of its source's events, which arrived after their rows were final",
-            f"Replace it with a higher delay.ms to wait for such events. {inclusion}",
+            (
+                f"Replace it with a higher delay.ms to wait for such events. {inclusion} To store them, run"
+                f" {_format_remedy(name, missed)}"
+            ),
         ),
         (
             WarningCode.VIEW_INHERITED_MISSES,
             position.inherited,
             "has rows from another that had missed late events",
-            inclusion,
+            (
+                f"{inclusion} To store them, refresh the views below it, and then run"
+                f" {_format_remedy(name, position.inherited)}"
+            ),
         ),
         (
             WarningCode.VIEW_SKIPPED_EVENTS,
@@ -44,7 +59,7 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
             "may have wrong rows, because its query warned of dropped or misread values, or of a faulty lookup table",
             (
                 "Run its query for that time to see the cause, unless a widened input has changed its results."
-                " After you have corrected that, drop and create it."
+                f" After you have corrected that, run {_format_remedy(name, position.mistyped)}"
             ),
         ),
         (
@@ -68,7 +83,7 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
             "See complete_before and waiting_for in information_schema.materialized_views.",
         ),
     ]
-    return [
+    return _list_deletion_warnings(name, position, span) + [
         make_warning(
             code,
             topic=name,
@@ -80,6 +95,22 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
         for code, tally, cause, advice in faults
         if max(tally.first_ms, span.first_ms) < min(tally.end_ms, span.end_ms)
     ]
+
+
+def _format_remedy(name: str, tally: Tally) -> str:
+    return format_refresh(name, tally.first_ms, tally.end_ms) if tally.count else ""
+
+
+def _list_deletion_warnings(name: str, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:
+    marks = [mark for mark in position.outdated if max(mark[0], span.first_ms) < min(mark[1], span.end_ms)]
+    if not marks:
+        return []
+    statements = "; ".join(format_refresh(name, *mark) for mark in marks[:STATEMENTS_MAX])
+    advice = "Load any corrected events, and refresh any view below it that has this warning."
+    if len(marks) > STATEMENTS_MAX:
+        advice += f" This concerns {len(marks)} ranges, of which the first {STATEMENTS_MAX} follow."
+    cause = "has rows that were computed from events that have been deleted since"
+    return [_make_warning(name, WarningCode.VIEW_DELETED_EVENTS, cause, f"{advice} Then run: {statements}")]
 
 
 def list_widening_warnings(name: str, template: str, position: ViewPosition, span: TimeRange) -> list[TopicWarning]:

@@ -66,7 +66,6 @@ from .deleted_times import find_deleted_times
 from .hidden_writes import list_transaction_warnings
 from .live_indexer import LiveIndexer
 from .local_topics import LocalTopic, LocalTopics
-from .materialized_warnings import list_view_warnings, list_widening_warnings
 from .missing_schemas import MissingSchemas
 from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps, select_overlapping
 from .runs.merger import RunMerger
@@ -361,9 +360,7 @@ class TopicStream:
         position = self._find_view_position()
         if position is None:
             return []
-        name = self.topic.name
-        widened = list_widening_warnings(name, self._topics.get_view_template(name), position, span)
-        return widened + list_view_warnings(name, position, span)
+        return self._topics.list_view_warnings(self.topic.name, position, span)
 
     def _find_view_position(self) -> ViewPosition | None:
         chain = self._topics.find_local_chains(self._local.topic).get(0)
@@ -374,6 +371,8 @@ class TopicStream:
     ) -> list[TopicWarning]:
         """Return the warnings for a query that uses these columns in a range of a pinned snapshot."""
         if self.topic.is_materialized:
+            if found.freshness.level is ConsistencyLevel.LINEARIZABLE:
+                await self._try_catalog_barrier()  # A deletion in its source may have returned on another node.
             position = self._find_view_position() or ViewPosition()
             stale = self._topics.list_mirror_warnings(self.topic.name, span, position.complete_before_ms)
             return self.list_view_warnings(span) + stale
@@ -432,6 +431,11 @@ class TopicStream:
         assert rule is not None, "The path is empty."
         await self._try_catch_up()
         return await self._streams.monitor.survey_time(self._local, rule)
+
+    async def _try_catalog_barrier(self) -> None:
+        with suppress(TimeoutError, TimedOutError, NotLeaderError):
+            async with asyncio.timeout(CATCH_UP_S):
+                await self._topics.catalog_barrier()
 
     async def _try_catch_up(self) -> None:
         with suppress(TimeoutError, TimedOutError, NotLeaderError, NotReplicatedHereError):

@@ -240,6 +240,12 @@ class WarningCode(Enum):
         "Retention has removed the oldest records, so keys that have not changed since then are missing.",
         "Limit `_ts` as the warning says, or keep the rows in a compacted topic.",
     )
+    OUTDATED_KEYS = Explanation(
+        Area.LATEST,
+        "unchecked",
+        "Some keys have their last record in a range that was deleted or refreshed, although they have newer records.",
+        "Wait for each key's next record, or write the newest records again as the warning says.",
+    )
     LATEST_OF_VIEW = Explanation(
         Area.LATEST,
         "unchecked",
@@ -269,13 +275,21 @@ class WarningCode(Enum):
         Area.VIEWS,
         "missed",
         "The view lacks events that arrived after their rows were final.",
-        "Query `__current`, which includes them. Replace the view with a higher `delay.ms` to wait for such events.",
+        "Query `__current`, which includes them, or store them with `REFRESH MATERIALIZED VIEW`. Replace the view with"
+        " a higher `delay.ms` to wait for such events.",
     )
     VIEW_INHERITED_MISSES = Explanation(
         Area.VIEWS,
         "missed",
         "The view has rows from another view that had missed late events.",
-        "Query `__current`, which includes them.",
+        "Query `__current`, which includes them, or refresh the views, the lowest first.",
+    )
+    VIEW_DELETED_EVENTS = Explanation(
+        Area.VIEWS,
+        "skipped",
+        "The view has rows that were computed from events that have been deleted since, or from rows that a refresh"
+        " has replaced.",
+        "Load any corrected events, and run the `REFRESH MATERIALIZED VIEW` statement that the warning names.",
     )
     VIEW_SKIPPED_EVENTS = Explanation(
         Area.VIEWS,
@@ -294,7 +308,7 @@ class WarningCode(Enum):
         "mistyped",
         "When the view computed these rows, its own query had a warning that affects the result, or it had the"
         " warning `view_widened_input`.",
-        "Run its query for that time to see the cause. After you have corrected that, drop and create the view.",
+        "Run its query for that time to see the cause. After you have corrected that, refresh that range of the view.",
     )
     VIEW_WIDENED_INPUT = Explanation(
         Area.VIEWS,
@@ -362,6 +376,12 @@ class WarningCode(Enum):
         "unchecked",
         "The rows of a lookup table can expire, or some have expired.",
         "Run the warning's command, which keeps them, and produce any missing row again.",
+    )
+    CORRECTED_LOOKUP_TABLE = Explanation(
+        Area.DEFINITIONS,
+        "unchecked",
+        "Materialized views join the topic whose range is deleted or refreshed, and keep the values that they joined.",
+        "When the table is correct, run `REFRESH MATERIALIZED VIEW` for the rows that should join it again.",
     )
 
     MIRROR_STOPPED = Explanation(

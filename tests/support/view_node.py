@@ -12,9 +12,11 @@ from query.materialized.steps.step_context import StepContext
 from query.patterns.service import CepQueryService
 from sharding.access.interfaces import ANONYMOUS, Requester
 from sharding.access.principals import parse_principal
+from sharding.api.erasures import Deletion
 from sharding.api.topics import NewTopic
-from store.model.events import TIMESTAMP_MS_MAX, Record
+from store.model.events import TIMESTAMP_MS_MAX, Record, TimeRange
 from store.model.schema import Schema
+from store.model.timestamps import format_timestamp_ms
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
 from tests.support.time_node import time_node
@@ -63,6 +65,37 @@ class ViewNode:
 
     async def define(self, query, name="v", requester=ANYONE):
         return await self.execute(f"CREATE OR REPLACE MATERIALIZED VIEW {name} AS {query}", requester)
+
+    async def delete(self, first_ms, end_ms, topic="t", keys=None):
+        found = self.node.topics.get(topic)
+        partitions = [(found, index) for index in range(found.partition_count)]
+        ends = [offsets[1] for offsets in await self.node.partition_reads.list_offset_ranges(partitions)]
+        span = TimeRange(first_ms=START_MS + first_ms, end_ms=START_MS + end_ms)
+        deletion = Deletion(topic_id=found.topic_id.bytes, span=span, keys=keys, end_offsets=ends, record_count=1)
+        await self.node.erasures.delete_range(topic, deletion)
+
+    async def finish_erasures(self, *topics):
+        """Wait until the files of these topics have been rewritten."""
+
+        async def poll():
+            for topic in topics:
+                while not all(one.is_over for one in await self.node.erasures.list_erasures(topic)):  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)
+
+        await self.wait(poll())
+
+    async def refresh(self, first_ms, end_ms, name="v", requester=ANYONE):
+        first, end = (format_timestamp_ms(START_MS + ms) for ms in (first_ms, end_ms))
+        return await self.execute(f"""REFRESH MATERIALIZED VIEW "{name}" FROM '{first}' TO '{end}'""", requester)
+
+    async def list_warnings(self, table="v", first_ms=None, end_ms=None):
+        text = f'SELECT count(*) FROM "{table}"'
+        if first_ms is not None:
+            first, end = (format_timestamp_ms(START_MS + ms) for ms in (first_ms, end_ms))
+            text += f" WHERE _ts >= '{first}' AND _ts < '{end}'"
+        found = await self.sql.query(text, (), None)
+        await found.batches.aclose()
+        return [*found.meta.warnings]
 
     def make_context(self, name="v"):
         definition = self.node.materialized.list_definitions()[name]

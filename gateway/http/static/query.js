@@ -107,7 +107,7 @@ export function open({ own, tracks, below }, onFail) {
     drawButtons();
   }
 
-  /** Create or drop a materialized view. The node completes the statement in any case, so it cannot be stopped. */
+  /** Create, drop or refresh a materialized view. The node completes the statement in any case, so it cannot be stopped. */
   async function change(text) {
     showNote("Running…");
     const { meta } = await callApi("/sql", { method: "POST", body: { q: text } }).finally(() => showNote(""));

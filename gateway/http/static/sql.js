@@ -55,10 +55,10 @@ export function tokenize(statement) {
 /** Return whether a statement may change a materialized view. This must not depend on tokenizing exactly as the node does. */
 export const mayChange = (statement) => [/\bmaterialized\b/i, /\bview\b/i].every((word) => word.test(statement));
 
-/** Return "create" or "drop" for the statement of a materialized view, and otherwise null. */
+/** Return "create", "drop" or "refresh" for the statement of a materialized view, and otherwise null. */
 export function findChangeVerb(statement) {
-  const verb = mayChange(statement) && tokenize(statement).find(([kind]) => kind === "keyword")?.[1].toLowerCase();
-  return verb === "create" || verb === "drop" ? verb : null;
+  const verb = mayChange(statement) && tokenize(statement).find(([kind]) => kind === "keyword" || kind === "name")?.[1].toLowerCase();
+  return ["create", "drop", "refresh"].includes(verb) ? verb : null;
 }
 
 /** Return the known parameters that the statement uses. */

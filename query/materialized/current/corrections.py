@@ -16,6 +16,7 @@ from datetime import UTC
 
 from sharding.access.interfaces import Requester
 from sharding.api.materialized import Ranges, StepQuery
+from sharding.api.range_sets import cover_span, intersect_ranges, list_windows, since, subtract_ranges
 from sharding.api.streams import StreamSnapshot
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
@@ -27,7 +28,6 @@ from ...sql.binding.overlays import SelectedEvents, SnapshotChange
 from ...sql.binding.tables import list_columns
 from ...sql.service import SqlService
 from ...sql.syntax.quoting import quote_name
-from ..range_sets import cover_span, intersect_ranges, list_windows, since, subtract_ranges
 from ..step_sql import format_range_query, read_zone
 from .computed_rows import ComputedRows
 from .late_events import WrittenEvents

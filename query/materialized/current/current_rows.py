@@ -7,6 +7,7 @@ of a step, run as the reader, supply the others. In a cascade, they read the cur
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -15,7 +16,16 @@ from sharding.access.interfaces import Requester
 from sharding.api.consistency import Finality
 from sharding.api.materialized import QueryKind, Ranges, StepQuery, Tally, ViewPosition, ViewStatus
 from sharding.api.node import NodeApi
+from sharding.api.range_sets import (
+    cover_span,
+    intersect_ranges,
+    round_up,
+    since,
+    subtract_ranges,
+    unite_ranges,
+)
 from sharding.api.streams import StreamSnapshot
+from sharding.api.time_grids import END_MS
 from sharding.services.lookup_states import LookupState, read_lookup_state
 from sharding.services.stream_access import open_stream
 from sharding.streams.materialized_warnings import (
@@ -36,15 +46,7 @@ from ...sql.service import SqlService
 from ...sql.sources.latest_tables import EXPIRED
 from ..definition.pins import describe_failure, find_source_change
 from ..errors import BlockedError, StaleSnapshotError
-from ..range_sets import (
-    cover_span,
-    intersect_ranges,
-    round_up,
-    since,
-    subtract_ranges,
-    unite_ranges,
-)
-from ..step_sql import END_MS, format_range_query, format_straggler_query, read_zone
+from ..step_sql import format_range_query, format_straggler_query, read_zone
 from ..steps.inputs import identify_inputs
 from ..steps.lookups import LookupGuard, find_lookup_change
 from ..steps.positions import find_unchanged_ms, mark_incomplete
@@ -110,7 +112,9 @@ class _Computation:
         if status.end_offset is None and not self._is_window:
             raise InvalidQueryError(f"The current rows of {view.name!r} need data format 9. Finish the upgrade.")
         is_blocked = await self._is_blocked(status.position)
-        position = replace(status.position, is_blocked=is_blocked, is_catching_up=False)
+        await store.catch_up()
+        position = store.mark_deletions(self._definition, status.position)
+        position = replace(position, is_blocked=is_blocked, is_catching_up=False)
         corrections = _Corrections(position) if is_blocked else await self._compute(status, position)
         computed, position = await self._rows.run(lambda: self._index_rows(corrections.position))
 
@@ -122,8 +126,17 @@ class _Computation:
         if is_blocked and position.partial_offsets:
             unwritten_ms += 1  # Nothing replaces the written part of this millisecond.
         replaced = unite_ranges(corrections.replaced + since(unwritten_ms))
-        overlay = Overlay(view, status.end_offset, replaced, computed, corrections.late, self._list_warnings(position))
+        warnings = self._list_warnings(position)
+        check = partial(self._check_unrefreshed, status.position)
+        overlay = Overlay(view, status.end_offset, replaced, computed, corrections.late, warnings, check)
         return _CurrentRows(overlay, position)
+
+    async def _check_unrefreshed(self, position: ViewPosition) -> None:
+        status = await self._node.materialized.fetch_status(self._view.topic_id.bytes)
+        if status.position.refresh_count != position.refresh_count:
+            raise SourceChangedError(
+                f"The materialized view {self._view.name!r} was refreshed during the query. Retry."
+            )
 
     async def _is_blocked(self, position: ViewPosition) -> bool:
         """Return whether the query has lost its meaning or its input, whoever runs it."""
@@ -300,7 +313,7 @@ class _Computation:
     def _list_warnings(self, position: ViewPosition) -> list[TopicWarning]:
         name = self._view.name
         found = list_widening_warnings(name, self._query.template, position, self._span)
-        found += [*list_view_warnings(name, position, self._span), *self._warnings]
+        found += [*list_view_warnings(name, self._query.kind, position, self._span), *self._warnings]
         by_message = {warning.message: warning for warning in found if _concerns_reader(warning)}
         return [*by_message.values()]
 
@@ -330,6 +343,7 @@ def _keep_uncorrected(position: ViewPosition, late: LateEvents, replaced: Ranges
     return replace(
         position,
         missed=_extend(Tally(), late.missed_count, missed),
+        missed_ranges=missed,
         inherited=_extend(Tally(), position.inherited.count or 1, inherited),
     )
 

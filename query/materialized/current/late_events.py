@@ -3,11 +3,7 @@
 from typing import NamedTuple
 
 from sharding.api.materialized import QueryKind, Ranges, ViewDefinition, ViewPosition
-from store.index.selected_source import OffsetLimits, RangeSelection
-from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
-
-from ...sql.binding.overlays import Overlay
-from ..range_sets import (
+from sharding.api.range_sets import (
     cover_span,
     cover_windows,
     intersect_ranges,
@@ -18,6 +14,10 @@ from ..range_sets import (
     unite_ranges,
     widen_to_windows,
 )
+from store.index.selected_source import OffsetLimits, RangeSelection
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+
+from ...sql.binding.overlays import Overlay
 from ..step_sql import compute_checksum
 from ..steps.positions import is_bound, list_past_positions
 from ..steps.source_reader import SourceReader
@@ -104,7 +104,9 @@ async def find_late_events(
         addable = intersect_ranges(late, allowed)
         missed = unite_ranges(intersect_ranges(counted, written) + subtract_ranges(late, allowed))
 
-    recomputable = await _exclude_deleted(reader, definition, position, intersect_ranges(outdated, intact))
+    # Only a refresh replaces the rows that rest on the events of a deleted time range.
+    recomputable = subtract_ranges(intersect_ranges(outdated, intact), position.outdated)
+    recomputable = await _exclude_deleted(reader, definition, position, recomputable)
     return LateEvents(outdated, recomputable, addable, missed, intact, missed_count, len(ends))
 
 

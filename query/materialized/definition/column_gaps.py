@@ -6,13 +6,13 @@ from functools import reduce
 from msgspec.structs import replace
 
 from sharding.api.materialized import Ranges, StepQuery
+from sharding.api.range_sets import cover_windows, intersect_ranges, merge_ranges
 
 from ...sql.analysis.lineage import ColumnTracer
 from ...sql.binding.bindings import Binding, Column
 from ...sql.pushdown.plans import Scope, SelectItem
 from ...sql.syntax.expressions import is_aggregate, is_constant
 from ...sql.syntax.syntax_tree import Json, get_node, walk
-from ..range_sets import cover_windows, intersect_ranges, merge_ranges
 
 
 def inherit_gaps(query: StepQuery, items: Sequence[SelectItem], scope: Scope, gaps: Mapping[str, Ranges]) -> StepQuery:

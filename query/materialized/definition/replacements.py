@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.materialized import CHANGING, ZONE_MIN_FORMAT, QueryKind, Ranges, StepQuery, ViewDefinition
 from sharding.api.node import NodeApi
+from sharding.api.range_sets import intersect_ranges, merge_ranges, subtract_ranges
+from sharding.api.time_grids import compute_longest_ms, consists_of, is_same_grid
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import ShardingError
@@ -34,9 +36,7 @@ from ...sql.binding.tables import list_columns
 from ...sql.service import SqlService
 from ...sql.syntax.quoting import quote_name
 from ...sql.syntax.syntax_tree import fold_name
-from ..range_sets import intersect_ranges, merge_ranges, subtract_ranges
 from ..steps.lookups import carry_floors
-from ..time_grids import compute_longest_ms, consists_of, is_same_grid
 from .definitions import BuiltView, Inheritance, build_definition, restore_dialect
 from .dependents import describe_blocked
 from .pins import list_pins, pin_names

@@ -1,13 +1,16 @@
-"""Parser for CREATE and DROP MATERIALIZED VIEW, which DuckDB does not know. Pure."""
+"""Parser for CREATE, DROP and REFRESH MATERIALIZED VIEW, which DuckDB does not know. Pure."""
 
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import islice, pairwise
 from typing import Final
 
 from store.errors import InvalidQueryError
+from store.model.events import TimeRange
 from store.model.identifiers import unquote_name
+from store.model.timestamps import parse_timestamp
 
 from ...sql.syntax.lexer import tokenize
 
@@ -19,6 +22,9 @@ _CREATE_SYNTAX: Final = (
     "CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH ('setting' = 'value', ...)] AS SELECT ..."
 )
 _DROP_SYNTAX: Final = "DROP MATERIALIZED VIEW [IF EXISTS] name"
+_REFRESH_SYNTAX: Final = "REFRESH MATERIALIZED VIEW name FROM '2026-01-06' TO '2026-01-07'"
+_TIME_TYPES: Final = ("timestamptz", "timestamp", "date")
+_WITHOUT_ZONE: Final = re.compile(r"[\d-]{10}([Tt ][\d:.,]+)?")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +42,23 @@ class DropView:
     may_be_missing: bool
 
 
-ViewStatement = CreateView | DropView
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RefreshView:
+    path: tuple[str, ...]
+    first: str
+    end: str
+
+    def to_range(self, zone: tzinfo) -> TimeRange:
+        """Return the half-open range. `zone` applies to a time that names none. Raises: InvalidQueryError."""
+        span = TimeRange(first_ms=_parse_time_ms(self.first, zone), end_ms=_parse_time_ms(self.end, zone))
+        if span.is_empty:
+            raise InvalidQueryError(
+                f"The range from {self.first!r} to {self.end!r} is empty. TO is excluded, and must be later than FROM."
+            )
+        return span
+
+
+ViewStatement = CreateView | DropView | RefreshView
 
 
 def is_view_statement(text: str) -> bool:
@@ -62,10 +84,24 @@ def parse_view_statement(text: str, *, has_parameters: bool = False) -> ViewStat
         return parser.parse_create()
     if parser.accept("drop"):
         return parser.parse_drop()
+    if parser.accept("refresh"):
+        return parser.parse_refresh()
     raise InvalidQueryError(
-        "A materialized view updates itself, and supports neither REFRESH nor ALTER. To change its query or its"
-        " settings, use CREATE OR REPLACE MATERIALIZED VIEW."
+        "A materialized view does not support ALTER. To change its query or its settings, use CREATE OR REPLACE"
+        " MATERIALIZED VIEW."
     )
+
+
+def _parse_time_ms(text: str, zone: tzinfo) -> int:
+    """Round up, because a bound between two milliseconds compares like the later one."""
+    time_ns = parse_timestamp(text, 1_000_000_000)
+    if time_ns is None:
+        raise InvalidQueryError(f"{text!r} is not a time. Write one such as '2026-01-06' or '2026-01-06T09:30:00Z'.")
+    time_ms = -(-time_ns // 1_000_000)
+    if zone is UTC or not _WITHOUT_ZONE.fullmatch(text):
+        return time_ms
+    local = datetime(1970, 1, 1, tzinfo=zone) + timedelta(seconds=time_ns // 1_000_000_000)
+    return time_ms - (local.utcoffset() or timedelta()) // timedelta(milliseconds=1)
 
 
 class _StatementParser:
@@ -75,7 +111,8 @@ class _StatementParser:
         while self._tokens[-1].text == ";":
             self._tokens.pop()
         self._at = 0
-        self._syntax = _DROP_SYNTAX if self._tokens[0].is_word("drop") else _CREATE_SYNTAX
+        syntaxes = {"drop": _DROP_SYNTAX, "refresh": _REFRESH_SYNTAX}
+        self._syntax = syntaxes.get(self._tokens[0].text.lower(), _CREATE_SYNTAX)
 
     def accept(self, *words: str) -> bool:
         is_next = tuple(one.text.lower() for one in self._tokens[self._at : self._at + len(words)]) == words
@@ -100,6 +137,32 @@ class _StatementParser:
         if self._at < len(self._tokens):
             raise self._make_error()
         return DropView(path=path, may_be_missing=may_be_missing)
+
+    def parse_refresh(self) -> RefreshView:
+        self._expect("materialized", "view")
+        path = self._parse_path()
+        if self._at == len(self._tokens):
+            raise InvalidQueryError(
+                "A materialized view updates itself, so REFRESH only computes a time range again. Write"
+                f" {_REFRESH_SYNTAX}"
+            )
+        self._expect("from")
+        first = self._parse_time()
+        self._expect("to")
+        end = self._parse_time()
+        if self._at < len(self._tokens):
+            raise self._make_error()
+        return RefreshView(path=path, first=first, end=end)
+
+    def _parse_time(self) -> str:
+        """Parse quoted text. A type may precede it, or follow it as the cast that drivers add."""
+        any(self.accept(name) for name in _TIME_TYPES)
+        text = self._tokens[self._at].text if self._at < len(self._tokens) else ""
+        if not re.fullmatch(r"'[^']*'", text):
+            raise self._make_error()
+        self._at += 1
+        any(self.accept("::", name) for name in _TIME_TYPES)
+        return text[1:-1]
 
     def _parse_path(self) -> tuple[str, ...]:
         path: list[str] = []

@@ -12,6 +12,18 @@ from typing import Final, NamedTuple, cast
 from zoneinfo import ZoneInfo
 
 from sharding.api.materialized import Ranges, TimeGrid
+from sharding.api.time_grids import (
+    HOUR_MS,
+    SAMPLE_TIMES,
+    compute_longest_ms,
+    from_month,
+    is_window_start,
+    list_history_times,
+    list_sample_times,
+    round_down,
+    to_local,
+    to_month,
+)
 from store.errors import InvalidQueryError
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.time_zones import DAY_MS
@@ -34,18 +46,6 @@ from ...sql.syntax.expressions import (
 )
 from ...sql.syntax.syntax_tree import Json, fold_name, get_nodes, to_canonical_json, walk
 from ...sql.syntax.time_macros import LOCAL_HOUR
-from ..time_grids import (
-    HOUR_MS,
-    SAMPLE_TIMES,
-    compute_longest_ms,
-    from_month,
-    is_window_start,
-    list_history_times,
-    list_sample_times,
-    round_down,
-    to_local,
-    to_month,
-)
 
 _FUNCTIONS: Final = START_FUNCTIONS | {"+", "-", "timezone"}
 _TYPES: Final = frozenset(("DATE", "TIMESTAMP", "TIMESTAMPTZ", "TIMESTAMP WITH TIME ZONE"))

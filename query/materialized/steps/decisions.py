@@ -8,10 +8,9 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from sharding.api.materialized import ViewDefinition, ViewPosition
+from sharding.api.time_grids import FIRST_MS, round_down
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
 
-from ..step_sql import FIRST_MS
-from ..time_grids import round_down
 from .positions import SourceState, is_bound, update_catching_up
 from .step_planner import Stragglers, covers_offsets, find_limit_ms, find_usable_range, is_aggregated
 

@@ -1,7 +1,7 @@
 """Checks that the lookup tables of a materialized view are the ones that it was defined with, and have all keys.
 
-A partition's *floor* is an offset below which it has no current row. Updates only raise it, so retention has removed
-no key while the partition begins at or below its last known floor (docs/decisions/0121).
+A partition's *floor* is an offset below which it has no current row. Only the deletion of a time range lowers it, so
+retention has removed no key while the partition begins at or below its last known floor (docs/decisions/0121).
 """
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
@@ -50,6 +50,8 @@ class QueriedFloors(NamedTuple):
     """The table's end offsets at the time of the query."""
     next_s: float
     """The earliest time for another query."""
+    deletion_number: int = 0
+    """A later deletion may have made an older row current again, which lowers the floor."""
 
 
 KnownFloors = dict[str, QueriedFloors]
@@ -164,10 +166,13 @@ class LookupGuard:
                 _, ends = await read_bounds(stream)
                 started_s = anyio.current_time()
                 last = known.get(name)
+                deletion_number = self._node.erasures.get_deletion_number(stream.topic.topic_id.bytes)
+                if last is not None and last.deletion_number != deletion_number:
+                    last = None
                 if last is None or (last.ends != ends and started_s >= last.next_s):
                     found = await _query_floors(sql, owner, name, ends)
                     rest_s = FLOORS_REST_FACTOR * (anyio.current_time() - started_s)
-                    known[name] = QueriedFloors(found, ends, started_s + rest_s)
+                    known[name] = QueriedFloors(found, ends, started_s + rest_s, deletion_number)
                 floors[at] = known[name].floors
         return tuple(floors)
 

@@ -10,12 +10,11 @@ import anyio
 
 from sharding.api.mirrors import MIRROR_BEHIND_MS
 from sharding.api.node import NodeApi
+from sharding.api.time_grids import FIRST_MS, find_window_end, round_down
 from sharding.services.lookup_states import LookupLag, LookupState, list_sources
 from sharding.services.stream_access import open_stream
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
-from ..step_sql import FIRST_MS
-from ..time_grids import find_window_end, round_down
 from .source_reader import SourceReader, get_closed_ms
 from .step_planner import find_limit_ms
 

@@ -27,9 +27,12 @@ A step that neither rebinds nor resumes makes these transitions, in this order:
    return an equal position if there is no news, so that an idle view commits nothing.
 3. `advance` or `begin_parts` moves the time, and `cover_stragglers` then moves the offsets to those that the query saw.
    In parts, `cover_part` replaces both. `add_faults` follows each query.
-4. `extend_incomplete`, `update_catching_up`, `remember_offsets` and `record_inputs` depend on how far the step has
-   come. The last two let `__current` tell whether a window can be computed again (`corrections.py`).
+4. `extend_incomplete`, `inherit_marks`, `update_catching_up`, `remember_offsets` and `record_inputs` depend on how far
+   the step has come. The last two let `__current` tell whether a window can be computed again (`corrections.py`).
 5. `stamp` precedes every commit.
+
+Each step begins with the marks of new deletions (`sharding/streams/deletion_marks.py`). Only a refresh removes marks
+and faults (`refresh_rules.py`).
 """
 
 from collections.abc import Iterable, Sequence
@@ -46,12 +49,13 @@ from sharding.api.materialized import (
     ViewDefinition,
     ViewPosition,
 )
+from sharding.api.range_sets import merge_ranges
+from sharding.api.time_grids import END_MS, FIRST_MS, find_window_end, round_down
 from sharding.services.lookup_states import LookupState
+from sharding.streams.deletion_marks import add_marks, find_affected
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
-from ..range_sets import merge_ranges
-from ..step_sql import END_MS, FIRST_MS, compute_checksum
-from ..time_grids import find_window_end, round_down
+from ..step_sql import compute_checksum
 from .source_sightings import SourceSighting
 from .step_planner import Stragglers, covers_offsets, is_aggregated
 
@@ -192,7 +196,7 @@ def adopt_query(position: ViewPosition, definition: ViewDefinition) -> ViewPosit
     is_deduplication = definition.query.kind is QueryKind.DEDUPLICATION
     if not is_deduplication or position.query_checksum == compute_checksum(definition):
         return position
-    return replace(position, rebound_ms=_find_written_ms(position))
+    return replace(position, rebound_ms=position.written_before_ms)
 
 
 # Faults and losses of the inputs
@@ -210,6 +214,13 @@ def inherit_faults(position: ViewPosition, query: StepQuery, upstream: ViewPosit
         inherited = replace(inherited, count=max(missed.count, position.inherited.count))
         position = replace(position, inherited=inherited)
     return mark_incomplete(position, query, upstream.incomplete)
+
+
+def inherit_marks(position: ViewPosition, query: StepQuery, upstream: ViewPosition | None) -> ViewPosition:
+    """Mark the rows that a step has computed from outdated rows of a source that is a materialized view."""
+    if upstream is None or not upstream.outdated:
+        return position
+    return add_marks(position, query, find_affected(query, upstream.outdated))
 
 
 def needs_expired_offsets(position: ViewPosition, query: StepQuery) -> bool:
@@ -390,18 +401,13 @@ def find_unchanged_ms(position: ViewPosition, inputs: Inputs) -> int:
         return position.input_since_ms
     if not position.input_checksum and inputs.is_original:  # The rows were written before data format 10.
         return TIMESTAMP_MS_MIN
-    return _find_written_ms(position)
+    return position.written_before_ms
 
 
 def record_inputs(position: ViewPosition, before: ViewPosition, first: Inputs, last: Inputs) -> ViewPosition:
     """Record the inputs that a step has read before its first query and after its last."""
-    since_ms = find_unchanged_ms(before, last) if first == last else _find_written_ms(position)
+    since_ms = find_unchanged_ms(before, last) if first == last else position.written_before_ms
     return replace(position, input_checksum=last.checksum, input_since_ms=since_ms)
-
-
-def _find_written_ms(position: ViewPosition) -> int:
-    """Return the time from which the view has no rows."""
-    return position.complete_before_ms + 1 if position.partial_offsets else position.complete_before_ms
 
 
 # Status

@@ -11,6 +11,7 @@ from raft.errors import RaftError
 from raft.tasks import start_task
 from sharding.api.materialized import CHANGING
 from sharding.api.streams import StreamApi, WatermarkDescription
+from sharding.api.time_grids import find_window_end
 from sharding.errors import IndexingError, ShardingError
 from sharding.services.stream_access import open_stream
 from sharding.shards.watermark_rules import TickRule
@@ -21,7 +22,6 @@ from ...sql.syntax.errors import DuckDbError, SqlEndedError, SqlMissingError
 from ..definition.pins import describe_failure, has_widened_view
 from ..definition.replacements import follow_widening
 from ..errors import BlockedError, StaleSnapshotError, WidenedError
-from ..time_grids import find_window_end
 from .positions import block
 from .step import Step
 from .step_context import REPAIR, StepContext
@@ -91,13 +91,17 @@ class ViewRunner:
     async def _step_and_wait(self) -> None:
         loop, node = asyncio.get_running_loop(), self._context.node
         started_s, self._context.busy_s = loop.time(), 0
+        # An earlier leader may have stopped between a refresh and its entry in the ledger.
+        await node.materialized.record_refreshes(self._topic_id.bytes)
         source = await open_stream(node, self._context.get_source().name)
         view = await open_stream(node, self._name)
         if view.topic.topic_id != self._topic_id:
             raise StaleSnapshotError("The materialized view was dropped.")
-        step, seen = Step(self._context, view.topic, source), self._sample_changes(_find_watermark(source))
+        seen = self._sample_changes(_find_watermark(source))
         try:
-            is_behind = await step.run()
+            async with self._context.writing:
+                step = Step(self._context, view.topic, source)
+                is_behind = await step.run()
         except WidenedError as error:
             if await self._follow_widening():
                 raise StaleSnapshotError("The definition has been replaced.") from error
@@ -143,9 +147,11 @@ class ViewRunner:
             tick = found.tick
 
     def _sample_changes(self, watermark: WatermarkDescription | None) -> object:
-        """Return a value that changes with late events, the ACLs and the settings of the topics that it reads."""
-        node, names = self._context.node, self._context.definition.topics
-        return watermark and watermark.late_count, node.access.acl_change_count, [*map(node.topics.find, names)]
+        """Return a value that changes with late events, the ACLs, and the settings and deletions of its inputs."""
+        node = self._context.node
+        topics = [*map(node.topics.find, self._context.definition.topics)]
+        deletions = [node.erasures.get_deletion_number(topic.topic_id.bytes) for topic in topics if topic is not None]
+        return watermark and watermark.late_count, node.access.acl_change_count, topics, deletions
 
     async def _mark_blocked(self) -> None:
         node = self._context.node

@@ -1,22 +1,27 @@
-"""Keeps one runner for each materialized view that this node leads."""
+"""Keeps one runner for each materialized view that this node leads, and executes their refreshes."""
 
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from uuid import UUID
+from weakref import WeakValueDictionary
 
 import anyio.to_thread
 
 from raft.tasks import TaskSet, start_service
 from sharding.access.interfaces import ANONYMOUS, Requester
 from sharding.access.principals import parse_principal
-from sharding.api.materialized import ViewDefinition
+from sharding.api.materialized import RefreshResult, ViewDefinition
 from sharding.api.node import NodeApi
+from store.model.events import TimeRange
 
 from ...sql.service import SqlService
+
+if TYPE_CHECKING:
+    from .step_context import StepContext
 
 LEADER_CHECK_S: Final = 0.5
 
@@ -34,6 +39,7 @@ class ViewScheduler:
         # One query at a time leaves the other query threads to clients.
         self._turns = asyncio.Lock()
         self._changed = asyncio.Event()
+        self._writing_locks = WeakValueDictionary[UUID, asyncio.Lock]()
 
     def start(self) -> None:
         self._tasks.add(start_service("schedule materialized views", self._follow_leaders))
@@ -81,16 +87,28 @@ class ViewScheduler:
 
     async def _run(self, topic_id: UUID, name: str, definition: ViewDefinition) -> None:
         from .runner import ViewRunner
+
+        await ViewRunner(self._make_context(topic_id, definition), topic_id, name, self._now_ms).run()
+
+    async def refresh(self, topic_id: bytes, span: TimeRange) -> RefreshResult:
+        """Refresh a view that this node leads. Raises: NotLeaderError, UnknownTopicIdError."""
+        from .refresh import refresh_view
+
+        view = self._node.topics.get_by_id(UUID(bytes=topic_id))
+        context = self._make_context(view.topic_id, self._node.materialized.list_definitions()[view.name])
+        return await refresh_view(context, view.topic_id, span)
+
+    def _make_context(self, topic_id: UUID, definition: ViewDefinition) -> "StepContext":
         from .step_context import StepContext
 
         owner = Requester(parse_principal(definition.owner), definition.owner_host)
         is_program = self._is_embedded and owner == Requester(ANONYMOUS, "")
-        context = StepContext(
+        return StepContext(
             node=self._node,
             sql=self._sql,
             turns=self._turns,
             definition=definition,
             owner=None if is_program else owner,
             tasks=self._tasks,
+            writing=self._writing_locks.setdefault(topic_id, asyncio.Lock()),
         )
-        await ViewRunner(context, topic_id, name, self._now_ms).run()

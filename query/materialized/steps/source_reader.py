@@ -10,7 +10,9 @@ from typing import Final, NamedTuple, TypeVar, cast
 from raft.threads import run_slow_work
 from sharding.api.consistency import Finality
 from sharding.api.materialized import Ranges, StepQuery, TimeGrid
+from sharding.api.range_sets import cover_span, cover_windows, merge_ranges
 from sharding.api.streams import ResultMetadata, StreamApi, StreamSnapshot
+from sharding.api.time_grids import FIRST_MS, find_window_end, round_down
 from sharding.streams.as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_query_token
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError
 from store.index.selected_source import RangeSelection
@@ -24,9 +26,6 @@ from store.query.block_access import scan_unordered
 from store.runs.predicate_pushdown import Conditions
 
 from ..errors import StaleSnapshotError
-from ..range_sets import cover_span, cover_windows, merge_ranges
-from ..step_sql import FIRST_MS
-from ..time_grids import find_window_end, round_down
 from .step_planner import Stragglers, covers_offsets, select_stragglers
 
 INLINE_EVENTS_MAX: Final = 50_000
@@ -105,9 +104,9 @@ class SourceReader:
             self.read_token(snapshot.meta())  # A part that is unavailable may have such events.
             return await _run(find)
 
-    async def find_deleted(self, ranges: Ranges) -> Ranges:
-        """Cover the windows of these ranges that have lost events to DeleteRecords."""
-        snapshot = await self._stream.take_snapshot(cover_span(ranges), finality=Finality.NO_ATTRIBUTES)
+    async def find_deleted(self, ranges: Ranges, searched: TimeRange | None = None) -> Ranges:
+        """Cover the windows of these ranges that have lost events to DeleteRecords, in the splits of `searched`."""
+        snapshot = await self._stream.take_snapshot(searched or cover_span(ranges), finality=Finality.NO_ATTRIBUTES)
         spans = [TimeRange(first_ms=first_ms, end_ms=end_ms) for first_ms, end_ms in merge_ranges(ranges)]
         with _use(snapshot):
             found = await snapshot.find_deleted(spans) if snapshot.find_deleted else spans

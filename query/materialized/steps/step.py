@@ -11,9 +11,12 @@ schema could change between the reads, so they are checked again before the comm
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from sharding.access.interfaces import Operation, ResourceType
 from sharding.api.materialized import ViewPosition
 from sharding.api.streams import StreamApi
+from sharding.api.time_grids import FIRST_MS
 from sharding.api.topics import Topic
 from sharding.api.widened_inputs import parse_note
 from sharding.services.lookup_states import awaits_mirror, read_lookup_state
@@ -22,7 +25,6 @@ from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 
 from ..definition.pins import find_source_change, is_only_widened
 from ..errors import BlockedError, StaleSnapshotError, WidenedError
-from ..step_sql import FIRST_MS
 from . import positions
 from .decisions import Action, Backlog, confirm_source, decide, find_bounds, has_more_work
 from .inputs import read_inputs
@@ -69,20 +71,22 @@ class Step:
 
     async def run(self) -> bool:
         """Return whether another step is due at once. Raises: BlockedError, and errors that a retry may not have."""
+        # The deletions are noted before anything is read, so a later one also marks the rows of this step.
+        marked = self._store.mark_deletions(self._definition, self.position)
         source = await self._read_source()
         decision = decide(self.position, self._definition, source)
         if decision.action is Action.REBIND:
-            rebound = positions.rebind(self.position, self._query, source.ends)
+            rebound = positions.rebind(marked, self._query, source.ends)
             await self._resume(rebound, source, is_rebound=True)
             return True
         if decision.action is Action.RESUME:
-            await self._resume(self.position, source, is_rebound=False)
+            await self._resume(marked, source, is_rebound=False)
             return True
 
         before = positions.adopt_query(self.position, self._definition)
         self._update_lag(source)
         self._check_allowed()
-        backlog = await self._read_backlog(before, source)
+        backlog = await self._read_backlog(before, source, marked)
         decision = decide(before, self._definition, source, backlog)
         self.is_held = backlog.bounds.is_held
         if decision.action is Action.BLOCK:
@@ -97,6 +101,7 @@ class Step:
         last_inputs = await read_inputs(self._context.node, self._view.name, self._definition)
 
         position = await self._extend_incomplete(before, progress.position)
+        position = positions.inherit_marks(position, self._query, source.upstream)
         if source.lookups.is_faulty or parse_note(self._query.template).uncorrected:
             position = _mark_doubtful(position, before, backlog.stragglers)
         is_due = has_more_work(before, position, backlog)
@@ -114,7 +119,8 @@ class Step:
         upstream = None
         if self._source.is_materialized:
             status = await self._store.fetch_status(self._definition.source_id)
-            upstream = status.position
+            below = self._store.list_definitions().get(self._source.name)
+            upstream = status.position if below is None else self._store.mark_deletions(below, status.position)
         token = await self._reader.read_ends()
         self.tick = token.tick
         # The watermark of a materialized view stays a margin below its position.
@@ -129,7 +135,7 @@ class Step:
             sighting.ends, closed_ms, self._expired_ms, upstream, self._awaits_mirror, lookups, confirmed
         )
 
-    async def _read_backlog(self, before: ViewPosition, source: SourceState) -> Backlog:
+    async def _read_backlog(self, before: ViewPosition, source: SourceState, marked: ViewPosition) -> Backlog:
         bounds = find_bounds(before, self._definition, source)
         # The offsets stay the same while a millisecond is written in parts.
         ends = before.offsets if before.partial_offsets else source.ends
@@ -148,7 +154,8 @@ class Step:
                 bounds = find_bounds(before, self._definition, confirmed)._replace(is_held=True)
                 stragglers = await self._find_stragglers(search, confirmed.ends)
 
-        position = positions.inherit_faults(before, self._query, source.upstream)
+        position = replace(before, deletion_numbers=marked.deletion_numbers, outdated=marked.outdated)
+        position = positions.inherit_faults(position, self._query, source.upstream)
         losses = await self._read_losses(before, source, bounds.intact_ms)
         position = positions.record_losses(position, self._definition, source, losses)
 
@@ -259,7 +266,9 @@ class Step:
         position = positions.resume(position, self._query, source.ends, can_mark=can_mark, is_rebound=is_rebound)
         await self._commit(position, ())
 
-    async def _commit(self, position: ViewPosition, batches: Sequence[memoryview]) -> None:
+    async def _commit(
+        self, position: ViewPosition, batches: Sequence[memoryview], replaced: TimeRange | None = None
+    ) -> None:
         # The checks must see every change that was acknowledged while the step read.
         await self._store.catch_up()
         self._check_allowed()
@@ -267,7 +276,7 @@ class Step:
         if self._store.get_expired_ms(self._definition.source_id) != self._expired_ms:
             raise StaleSnapshotError("Retention removed events of the source during the step.")
         position = positions.stamp(position, self.position, self._definition, self._reader.deleted_count)
-        await self._writer.commit(batches, position)
+        await self._writer.commit(batches, position, replaced)
         self.position = position
         self.has_committed = True
 

@@ -52,6 +52,8 @@ class StepContext:
     """The query's names that mean an attribute in another case, with their topics, once a step has needed them."""
     tasks: TaskSet = field(default_factory=TaskSet)
     """The scheduler's tasks, for work that must outlive the runner of this definition."""
+    writing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Held during a step or a refresh. Otherwise the commits of steps would keep fencing a long refresh."""
     _counting_query: StepQuery | None = None
 
     async def prepare_query(self) -> StepQuery:

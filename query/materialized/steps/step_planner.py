@@ -12,12 +12,10 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from sharding.api.materialized import RANGES_MAX, QueryKind, Ranges, StepQuery, Tally, ViewDefinition, ViewPosition
+from sharding.api.range_sets import cover_windows, merge_ranges
+from sharding.api.time_grids import END_MS, FIRST_MS, find_window_end, round_down
 from store.model.blocks import Block, Int64Array
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
-
-from ..range_sets import cover_windows, merge_ranges
-from ..step_sql import END_MS, FIRST_MS
-from ..time_grids import find_window_end, round_down
 
 TARGET_BYTES: Final = 2 << 20
 TARGET_S: Final = 1.0

@@ -6,7 +6,7 @@ The queries adapt the budget of later steps, but change no position. They return
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing, nullcontext
 from functools import partial
 from typing import Final, NamedTuple
@@ -16,6 +16,7 @@ import pyarrow as pa
 
 from sharding.api.materialized import ViewPosition
 from sharding.api.streams import ResultMetadata
+from sharding.api.time_grids import FIRST_MS, find_window_end
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import TimedOutError
@@ -32,8 +33,7 @@ from ...sql.sources.latest_tables import EXPIRED
 from ...sql.syntax.errors import SqlEndedError
 from ..errors import StaleSnapshotError
 from ..rows import BatchSizes, encode_rows
-from ..step_sql import FIRST_MS, format_range_query, format_straggler_query, read_zone
-from ..time_grids import find_window_end
+from ..step_sql import format_range_query, format_straggler_query, read_zone
 from .fractions import check_fractions
 from .guess_checks import check_guesses
 from .positions import QueryFaults
@@ -93,12 +93,20 @@ class _QueryResult(NamedTuple):
 class StepQueries:
     """The queries of a step that begins at the position `before`.
 
-    A method returns None if it has reduced the budget, with which the step must be repeated.
+    A method returns None if it has reduced the budget, with which the step must be repeated. `omit_rows` filters
+    the result of each query.
     """
 
     def __init__(
-        self, context: StepContext, view: Topic, source: Topic, reader: SourceReader, before: ViewPosition
+        self,
+        context: StepContext,
+        view: Topic,
+        source: Topic,
+        reader: SourceReader,
+        before: ViewPosition,
+        omit_rows: Callable[[pa.Table, TimeRange], Awaitable[pa.Table]] | None = None,
     ) -> None:
+        self._omit_rows = omit_rows
         self._context = context
         self._definition = context.definition
         self._query = context.definition.query
@@ -218,6 +226,8 @@ class StepQueries:
         held_bytes_max = STEP_BYTES_MAX if is_divisible else COMPRESSION_RATIO_MAX * bytes_max
         table, size_bytes, meta = await self._fetch(text, held_bytes_max, offset_limits)
         table, unmatched_count = split_count(table)
+        if self._omit_rows is not None:
+            table = await self._omit_rows(table, span)
 
         token = self._reader.read_token(meta)
         # SQL waits for missing writer schemas only in a range that its own snapshot shows as final.

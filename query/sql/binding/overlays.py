@@ -3,7 +3,7 @@
 An overlay hides whatever the view has written since its position, so it fits any snapshot that is taken afterwards.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -48,6 +48,7 @@ class Overlay:
     """Hides the stored rows of the `replaced` times and from `end_offset` on, and adds the `computed` ones.
 
     `late` covers the computed rows of other times. `warnings` take the place of the view's, unless they are None.
+    `check_unrefreshed` fails after a refresh, which has hidden rows below `end_offset` and replaced them above it.
     """
 
     view: Topic
@@ -56,6 +57,7 @@ class Overlay:
     computed: Sequence[Source] = ()
     late: Ranges = ()
     warnings: Sequence[TopicWarning] | None = None
+    check_unrefreshed: Callable[[], Awaitable[None]] | None = None
 
     def apply(self, snapshot: StreamSnapshot) -> StreamSnapshot:
         """Raises: SourceChangedError."""
@@ -75,6 +77,8 @@ class Overlay:
         remaining = RangeSelection([*zip(edges_ms[::2], edges_ms[1::2], strict=True)], limits)
 
         async def find_warnings(columns: Collection[str] | None) -> Sequence[TopicWarning]:
+            if hides_anywhere and self.check_unrefreshed is not None:
+                await self.check_unrefreshed()
             return await snapshot.find_warnings(columns) if self.warnings is None else self.warnings
 
         # Caches identify a record by its offset, which a computed row has only for one statement.

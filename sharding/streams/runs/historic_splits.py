@@ -185,15 +185,19 @@ class HistoricSplit:
     def has_erased(self) -> bool:
         return any(self._erased[1])
 
+    def iter_placeholders(self) -> Iterator[Block]:
+        """Yield the events that have been removed from the runs. Raises: DamagedRunError."""
+        if not self.is_evicted or count_removed([self.manifest]):
+            gaps = self.opened.main.gaps()
+            yield gaps.late
+            yield from gaps.blocks(ALL_TIME, ())
+
     def erased_events(self, partition: int) -> Iterator[Block]:
         """Yield at least the partition's erased events, whether the runs still hold them or not.
 
         Raises: DamagedRunError.
         """
-        if not self.is_evicted or count_removed([self.manifest]):
-            gaps = self.opened.main.gaps()
-            yield gaps.late
-            yield from gaps.blocks(ALL_TIME, ())
+        yield from self.iter_placeholders()
         for run, erased in zip(self.opened.runs, self._erased[1], strict=False):
             for block in run.blocks(ALL_TIME, ()) if partition in erased else ():
                 yield take_rows(block, mask_members(block.offsets, erased[partition]))

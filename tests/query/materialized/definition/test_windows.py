@@ -9,8 +9,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from query.materialized.definition.statements import parse_view_statement
-from query.materialized.time_grids import list_history_times
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
+from sharding.api.time_grids import list_history_times
 from store.errors import InvalidQueryError
 from tests.support.view_node import ANYONE, START_MS, view_node
 

@@ -11,12 +11,12 @@ from typing import NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
-from query.materialized.step_sql import FIRST_MS
 from query.materialized.steps import positions
 from query.materialized.steps.decisions import Action, Backlog, decide, find_bounds, has_more_work
 from query.materialized.steps.positions import Losses, SourceState
 from query.materialized.steps.step_planner import Stragglers, choose_range, is_aggregated, select_stragglers
 from sharding.api.materialized import QueryKind, StepQuery, TimeGrid, ViewDefinition, ViewPosition
+from sharding.api.time_grids import FIRST_MS
 from store.model.events import TIMESTAMP_MS_MIN
 
 PARTITION_COUNT = 2

@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from query.materialized.step_sql import END_MS
 from query.materialized.steps import positions
 from query.materialized.steps.positions import Losses, QueryFaults, SourceState
 from query.materialized.steps.step_planner import Stragglers
 from sharding.api.materialized import Lookup, QueryKind, Tally, ViewPosition
+from sharding.api.time_grids import END_MS
 from store.model.events import TimeRange
 from tests.query.materialized.steps.position_model import make_definition
 

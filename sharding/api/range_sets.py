@@ -3,11 +3,10 @@
 from collections.abc import Iterable
 from itertools import pairwise
 
-from sharding.api.materialized import RANGES_MAX, Ranges, TimeGrid
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
 
-from .step_sql import END_MS, FIRST_MS
-from .time_grids import find_window_end, round_down
+from .materialized import RANGES_MAX, Ranges, TimeGrid
+from .time_grids import END_MS, FIRST_MS, find_window_end, round_down
 
 
 def since(time_ms: int) -> Ranges:

@@ -8,10 +8,14 @@ from typing import Final
 
 import numpy as np
 
-from sharding.api.materialized import TimeGrid
 from store.aggregation.calendar_windows import ZoneClock
 from store.model.time_zones import DAY_MS, find_transitions, load_zone, try_year
 
+from .materialized import TimeGrid
+
+FIRST_MS: Final = -62_135_596_800_000
+END_MS: Final = 253_402_214_400_000
+"""Steps end within the years that a literal can have. The first step has no lower bound."""
 HOUR_MS: Final = 3_600_000
 CACHED_TIMES: Final = 1_024
 HISTORY_YEARS: Final = range(1900, 2020)

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from query.materialized.time_grids import consists_of, find_window_end, is_same_grid, round_down
 from sharding.api.materialized import TimeGrid
+from sharding.api.time_grids import consists_of, find_window_end, is_same_grid, round_down
 from tests.support.view_node import view_node
 
 pytestmark = pytest.mark.virtual_time

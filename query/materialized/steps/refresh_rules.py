@@ -1,0 +1,107 @@
+"""Decides which rows a refresh replaces, whether it may, and which faults of the position it repairs. Pure."""
+
+from msgspec.structs import replace
+
+from sharding.api.materialized import QueryKind, Ranges, StepQuery, Tally, ViewDefinition, ViewPosition
+from sharding.api.range_sets import intersect_ranges, merge_ranges, round_up, subtract_ranges, unite_ranges
+from sharding.api.time_grids import FIRST_MS, round_down
+from sharding.streams.deletion_marks import find_affected, format_refresh
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
+from store.model.timestamps import format_timestamp_ms
+
+from .positions import SourceState
+from .step_planner import find_usable_range
+
+
+def choose_span(query: StepQuery, position: ViewPosition, wanted: TimeRange) -> TimeRange:
+    """Widen a range to whole windows, and leave out those that steps have not written. The result may be empty."""
+    first_ms = TIMESTAMP_MS_MIN if wanted.first_ms <= FIRST_MS else round_down(query.grid, wanted.first_ms)
+    return TimeRange(first_ms=first_ms, end_ms=min(round_up(query.grid, wanted.end_ms), position.complete_before_ms))
+
+
+def find_input_span(query: StepQuery, span: TimeRange) -> TimeRange:
+    """Return the times of the events from which the rows of a range are computed."""
+    return TimeRange(first_ms=max(span.first_ms - query.lookback_ms, TIMESTAMP_MS_MIN), end_ms=span.end_ms)
+
+
+def list_losses(query: StepQuery, position: ViewPosition, source: SourceState, deleted: Ranges) -> dict[str, Ranges]:
+    """Return the times whose rows the source cannot supply, by cause. DeleteRecords has removed `deleted` times."""
+    usable = [
+        find_usable_range(query, time_ms, source.expired_ms, source.upstream)
+        for time_ms in (TIMESTAMP_MS_MIN, TIMESTAMP_MS_MAX)
+    ]
+    whole = unite_ranges((span.first_ms, span.end_ms) for span in usable)
+    # Another query of a deduplication moves only `rebound_ms`, and loses no event.
+    replaced_ms = min(position.rebound_ms, position.skipped_before_ms)
+    expiry = "retention" if source.upstream is None else "retention or a gap in its rows"
+    return {
+        expiry: subtract_ranges(((TIMESTAMP_MS_MIN, TIMESTAMP_MS_MAX),), whole),
+        "DeleteRecords": find_affected(query, deleted),
+        "a restore": unite_ranges([(position.incomplete.first_ms, position.incomplete.end_ms)]),
+        "a replacement or a recovery": unite_ranges([(TIMESTAMP_MS_MIN, replaced_ms)]),
+    }
+
+
+def explain_losses(name: str, definition: ViewDefinition, span: TimeRange, losses: dict[str, Ranges]) -> str:
+    """Return why the source cannot supply the rows of a range, or an empty text if it can."""
+    wanted = ((span.first_ms, span.end_ms),)
+    causes = [cause for cause, ranges in losses.items() if intersect_ranges(ranges, wanted)]
+    if not causes:
+        return ""
+    lost = unite_ranges(lost_range for ranges in losses.values() for lost_range in ranges)
+    intact = subtract_ranges(wanted, lost)
+    remedy = "To remove the stored rows instead, run `timesplit delete` on the materialized view."
+    if intact:
+        remedy = f"It has all events for a part of the range: {format_refresh(name, *intact[-1])}"
+    return f"Its source {definition.source!r} has lost events of this range to {' and to '.join(causes)}. {remedy}"
+
+
+def explain_marked_source(definition: ViewDefinition, span: TimeRange, upstream: ViewPosition | None) -> str:
+    """Return why the view below must be refreshed first, or an empty text."""
+    needed = find_input_span(definition.query, span)
+    marked = () if upstream is None else intersect_ranges(upstream.outdated, ((needed.first_ms, needed.end_ms),))
+    if not marked:
+        return ""
+    statement = format_refresh(definition.source, marked[0][0], marked[-1][1])
+    return f"Its source {definition.source!r} still has rows that rest on deleted events. First run: {statement}"
+
+
+def explain_large_rows(name: str, span: TimeRange, fitting_end_ms: int, limit: str) -> str:
+    statement = format_refresh(name, span.first_ms, fitting_end_ms)
+    return (
+        f"The rows of this range exceed {limit}. Refresh a shorter range, and then continue from"
+        f" {format_timestamp_ms(fitting_end_ms)}: {statement}"
+    )
+
+
+def clear_faults(position: ViewPosition, query: StepQuery, span: TimeRange) -> ViewPosition:
+    """Remove the faults of a range whose rows were computed again from all events below the position's offsets."""
+    # A fault may reach into the unwritten time, where it concerns no row.
+    end_ms = TIMESTAMP_MS_MAX if span.end_ms >= position.complete_before_ms else span.end_ms
+    repaired = ((span.first_ms, end_ms),)
+
+    missed = _trim(position.missed, repaired)
+    missed_ranges: Ranges = ()
+    if query.kind is QueryKind.WINDOW:
+        missed_ranges = merge_ranges(subtract_ranges(position.list_missed(), repaired))
+        missed = _cover(position.missed.count, missed_ranges)
+    return replace(
+        position,
+        outdated=merge_ranges(subtract_ranges(position.outdated, repaired)),
+        missed=missed,
+        missed_ranges=missed_ranges,
+        past_positions=position.past_positions if missed.count else (),
+        inherited=_trim(position.inherited, repaired),
+        mistyped=_trim(position.mistyped, repaired),
+        non_finite=_trim(position.non_finite, repaired),
+        refresh_count=position.refresh_count + 1,
+    )
+
+
+def _trim(tally: Tally, repaired: Ranges) -> Tally:
+    """A tally does not say where its faults are, so it keeps its count until its whole range is repaired."""
+    return _cover(tally.count, subtract_ranges(unite_ranges([(tally.first_ms, tally.end_ms)]), repaired))
+
+
+def _cover(count: int, ranges: Ranges) -> Tally:
+    return Tally(count, ranges[0][0], ranges[-1][1]) if ranges else Tally()
