@@ -15,6 +15,7 @@ from store.model.events import TimeRange
 from store.model.ticks import LatePolicy
 from store.model.timestamps import format_timestamp_ms
 
+from ..checks.correction_notices import list_correction_notices
 from ..sql.syntax.quoting import quote_literal, quote_name
 
 SHOWN_EDGES_MAX: Final = 10
@@ -45,6 +46,10 @@ async def list_notices(node: NodeApi, counted: CountedRange) -> list[str]:
     if counted.count:
         notices += _explain_watermark(counted, node.now_ms())
         notices += await _explain_sync(node, counted)
+        about_latest = await list_correction_notices(
+            node, counted.topic, counted.span, counted.keys, counted.may_describe
+        )
+        notices += [notice.message for notice in about_latest]
     return notices
 
 
@@ -132,7 +137,7 @@ def plan_refreshes(topic: str, span: TimeRange, definitions: Mapping[str, ViewDe
     statements: dict[str, str] = {}
     changed = {topic: span}
     while changed:
-        sources, changed = changed, {}
+        sources, changed = changed, dict[str, TimeRange]()
         for name, definition in definitions.items():
             if definition.source in sources and name not in statements:
                 changed[name] = _find_changed_rows(definition, sources[definition.source])

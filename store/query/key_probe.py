@@ -115,7 +115,7 @@ class ProbeScan(KeyScan):
                 pieces.append(SampledPiece(keys.fingerprints, keys.versions))
         self._keys = _FingerprintSet([*selected, find_version_keys(pieces)])
 
-    def _read_keys(self, stored: Source, after: Sequence[int], conditions: Conditions) -> Iterator[Block]:
+    def read_keys(self, stored: Source, after: Sequence[int], conditions: Conditions) -> Iterator[Block]:
         del after, conditions
         source = cast("PackSource", stored)
         for row, _, _ in reversed(source.list_pieces(ALL_TIME)):

@@ -8,7 +8,7 @@ Candidates have a digest of 128 bits in place of their key, so its length does n
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false, reportUnknownVariableType=false
 
 import re
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
@@ -27,7 +27,7 @@ from ..errors import DamagedValueError, MissingSchemaError, UnreadableSchemaErro
 from ..index.filtered_source import FilteredSource, get_stored
 from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.block_merge import slice_block, take_rows
-from ..model.blocks import Block, BoolArray
+from ..model.blocks import Block, BoolArray, Int64Array
 from ..model.dictionaries import add_strings, make_table
 from ..model.events import ALL_TIME
 from ..model.field_paths import RecordPart
@@ -111,7 +111,7 @@ class KeyScan:
     def __init__(self, plan: ScanPlan, conditions: Sequence[Filter] = ()) -> None:
         self.plan: Final = plan
         self.facts = KeyFacts()
-        self._conditions = conditions
+        self.conditions: Final = conditions
 
     def read_candidates(self, after: Sequence[int] = (), known_runs: Container[object] = ()) -> Iterator[Rows]:
         """Yield the candidates from the offsets `after` on. The `known_runs` have only earlier records."""
@@ -149,14 +149,14 @@ class KeyScan:
 
     def _read_records(self, after: Sequence[int], known_runs: Container[object]) -> Iterator[tuple[Block, list[Any]]]:
         if self.plan.remote is not None:
-            query = EventsQuery(columns=(*EVENT_KEY_COLUMNS, *self.columns), conditions=self._conditions)
+            query = EventsQuery(columns=(*EVENT_KEY_COLUMNS, *self.columns), conditions=self.conditions)
             for batch in EventsStream(self.plan, query):
                 self.facts.read_count += len(batch)
                 yield Block(*read_event_keys(batch)), [batch[name] for name in self.columns]
             return
-        conditions, highest = Conditions(self._conditions, None), _HighestOffsets()
+        conditions, highest = Conditions(self.conditions, None), _HighestRanks(self._get_ranks)
         for source in iter_prefetched([one for one in self.plan.sources[::-1] if identify_run(one) not in known_runs]):
-            for found in self._read_keys(get_stored(source), after, conditions):
+            for found in self.read_keys(get_stored(source), after, conditions):
                 before_long_work()
                 block = take_rows(found, source.is_visible(found)) if isinstance(source, FilteredSource) else found
                 if len(block := take_rows(block, conditions.evaluate(block)) if conditions and block else block):
@@ -164,7 +164,11 @@ class KeyScan:
                     block = take_rows(block, highest.add(block))
                     yield from fetch_pieces(len(block), partial(self._fetch, source, block), ROW_GROUP_EVENTS)
 
-    def _read_keys(self, stored: Source, after: Sequence[int], conditions: Conditions) -> Iterator[Block]:
+    def _get_ranks(self, block: Block) -> Int64Array:
+        """Return the numbers by which the records of a key compete within a partition."""
+        return block.offsets
+
+    def read_keys(self, stored: Source, after: Sequence[int], conditions: Conditions) -> Iterator[Block]:
         if isinstance(stored, PackSource):
             return stored.iter_keys(after[stored.partition] if after else 0)
         newer = FilteredSource(stored, after) if after else stored
@@ -221,14 +225,35 @@ class ContentScan(KeyScan):
         return key if content is None else next(iter(list_key_texts(content)), key)
 
 
-class _HighestOffsets:
-    """The highest offset so far of each key in each partition. It forgets all of them when it is full."""
+class NewestScan(KeyScan):
+    """A scan of the same keys as another one, which finds each key's newest record by time instead of its last."""
 
-    def __init__(self) -> None:
+    cache_name = "_newest"
+
+    def __init__(self, scan: KeyScan) -> None:
+        super().__init__(scan.plan, scan.conditions)
+        self._scan = scan
+
+    def reduce(self, parts: Sequence[Rows]) -> Rows:
+        reserve_memory(SORTED_COPIES * sum(one.nbytes for one in parts))
+        return select_newest(concat_rows(parts))
+
+    def read_keys(self, stored: Source, after: Sequence[int], conditions: Conditions) -> Iterator[Block]:
+        return self._scan.read_keys(stored, after, conditions)
+
+    def _get_ranks(self, block: Block) -> Int64Array:
+        return block.timestamps
+
+
+class _HighestRanks:
+    """The highest rank so far of each key in each partition. It forgets all of them when it is full."""
+
+    def __init__(self, get_ranks: Callable[[Block], Int64Array]) -> None:
+        self._get_ranks = get_ranks
         self._clear()
 
     def _clear(self) -> None:
-        self._keys, self._slots, self._offsets = make_table(), make_table(), np.zeros(0, np.int64)
+        self._keys, self._slots, self._ranks = make_table(), make_table(), np.zeros(0, np.int64)
 
     def add(self, block: Block) -> BoolArray:
         """Return a mask of the block's records that no known one replaces. Those without a key are among them."""
@@ -239,11 +264,12 @@ class _HighestOffsets:
         pairs = np.column_stack([codes if is_null is None else np.where(is_null, -1, codes), block.partitions])
         edges = np.arange(len(block) + 1) * pairs.strides[0]
         slots = np.frombuffer(self._slots.add_spans(pairs.tobytes(), edges[:-1], edges[1:]), np.int32).astype(np.intp)
-        if len(self._slots) > len(self._offsets):
+        if len(self._slots) > len(self._ranks):
             reserve_memory(self._keys.size_bytes + self._slots.size_bytes)
-            self._offsets = np.pad(self._offsets, (0, len(self._slots)))
-        np.maximum.at(self._offsets, slots, block.offsets)
-        return (self._offsets[slots] == block.offsets) | (False if is_null is None else is_null)
+            self._ranks = np.append(self._ranks, np.full(len(self._slots), np.iinfo(np.int64).min))
+        ranks = self._get_ranks(block)
+        np.maximum.at(self._ranks, slots, ranks)
+        return (self._ranks[slots] == ranks) | (False if is_null is None else is_null)
 
 
 def mark_values(values: Any, headers: Any) -> ChangeMarks:  # noqa: ANN401 - Arrow arrays
@@ -269,6 +295,12 @@ def identify_run(source: Source) -> str | None:
 def concat_rows(parts: Sequence[Rows]) -> Rows:
     """Concatenate contiguous candidates. NumPy would copy them field by field."""
     return np.frombuffer(bytearray().join([one.view(np.uint8).data for one in parts]), CANDIDATE)
+
+
+def select_newest(rows: Rows) -> Rows:
+    """Return the last of each key's rows in event order. The result is sorted by digest."""
+    place = rows["place"]
+    return rows.take(_find_last([rows["high"], rows["low"]], [place["time_ms"], place["partition"], place["offset"]]))
 
 
 def _find_repeated(ordered: NDArray[np.uint64]) -> BoolArray:

@@ -30,7 +30,19 @@ from ..runs.predicates import IN, Predicate
 from .change_summary import ChangeSummary
 from .key_index import KeyIndex, sort_places, update_index
 from .key_probe import Probe, ProbeScan, can_probe
-from .key_scan import BUFFERED_MIN, CANDIDATE, PLACE, ContentScan, KeyFacts, KeyScan, Rows, digest_keys
+from .key_scan import (
+    BUFFERED_MIN,
+    CANDIDATE,
+    PLACE,
+    ContentScan,
+    KeyFacts,
+    KeyScan,
+    NewestScan,
+    Rows,
+    concat_rows,
+    digest_keys,
+)
+from .latest_corrections import DeletedRanges, OutdatedKeys, compare_with_newest
 from .latest_source import LatestSource
 from .planner import ScanPlan
 from .prefix_cache import LogPrefix
@@ -54,6 +66,43 @@ class Conflicts(NamedTuple):
         return Conflicts(self.key_count + len(found), found[0].item()[1:]) if len(found) else self
 
 
+class Suspects(NamedTuple):
+    """The last records that are in deleted ranges (`latest_corrections.py`).
+
+    `scan` has read their keys. If they are from an index, the newest records have one at the same `prefix`.
+    """
+
+    rows: Rows
+    deleted: DeletedRanges
+    scan: KeyScan
+    open_source: Callable[[Rows], Source]
+    prefix: LogPrefix | None = None
+
+    def find_outdated(self) -> OutdatedKeys | None:
+        """Blocks."""
+        scan = NewestScan(self.scan)
+        index = self.prefix and update_index(scan, self.prefix)
+        rows, newest_times = compare_with_newest(self.rows, [index.rows] if index else _iter_buckets(scan))
+        order = sort_places(rows["place"])
+        places, newest_times = rows["place"].take(order), newest_times[order]
+
+        is_outdated = self.deleted.covers_all_keys(places["time_ms"])
+        if not is_outdated.all():
+            needs_key = ~is_outdated
+            is_outdated[needs_key] = self.deleted.covers_keys(self.open_source(places.compress(needs_key)))
+        if not is_outdated.any():
+            return None
+        _, partition, offset = places[is_outdated.argmax()].item()
+        return OutdatedKeys(int(is_outdated.sum()), (partition, offset), int(newest_times[is_outdated].min()))
+
+
+class _Choice(NamedTuple):
+    places: Rows
+    spread: Conflicts
+    changes: ChangeSummary
+    suspects: Rows
+
+
 class LatestRecords(NamedTuple):
     """The chosen records. `spread` counts the keys that are in several partitions.
 
@@ -66,6 +115,7 @@ class LatestRecords(NamedTuple):
     changes: ChangeSummary
     make_content_scan: Callable[[SchemaCache], ContentScan]
     prefix: LogPrefix | None = None
+    suspects: Suspects | None = None
 
     def find_spellings(self, registered: SchemaCache) -> tuple[Conflicts, frozenset[SchemaId]]:
         """Count the keys whose content has several spellings. Also return some schemas that keys needed. Blocks."""
@@ -75,10 +125,13 @@ class LatestRecords(NamedTuple):
         return reduce(Conflicts.add, _iter_buckets(scan), Conflicts()), scan.facts.missing_schemas
 
 
-def select_latest(plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPrefix | None) -> LatestRecords:
+def select_latest(
+    plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPrefix | None, deleted: DeletedRanges | None = None
+) -> LatestRecords:
     """Choose the last record of each key. The plan must cover all time. Blocks.
 
     Keys that cannot meet the `conditions` may be omitted. The caller still applies all of them to the result.
+    The result has `suspects` if a last record is in one of the `deleted` ranges.
     """
     conditions = _select_key_conditions(conditions)
     if conditions and plan.remote is not None:
@@ -86,53 +139,69 @@ def select_latest(plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPrefi
     if prefix and conditions and sum(prefix.end_offsets) > LOOKUP_RECORDS_MAX:
         prefix = prefix if prefix.cache.get(KeyScan.cache_name) else None
     if prefix is None or (index := update_index(KeyScan(plan), prefix)) is None:
-        return _select_scanned(KeyScan(plan, conditions), conditions)
-    return _select_indexed(plan, conditions, prefix, index)
+        return _select_scanned(KeyScan(plan, conditions), deleted)
+    return _select_indexed(plan, conditions, prefix, index, deleted)
 
 
 def select_joined(
-    plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPrefix | None, find_probe: Callable[[], Probe | None]
+    plan: ScanPlan,
+    conditions: Sequence[Filter],
+    prefix: LogPrefix | None,
+    find_probe: Callable[[], Probe | None],
+    deleted: DeletedRanges | None = None,
 ) -> LatestRecords:
     """Choose like `select_latest`. If the topic is too large for the cache, keys outside the probe may be omitted."""
     if prefix is None or not can_probe(plan) or _select_key_conditions(conditions):
-        return select_latest(plan, conditions, prefix)
+        return select_latest(plan, conditions, prefix, deleted)
     cache = prefix.cache
     may_fit = cache.key_count_min <= cache.joined_keys_max
     index = update_index(KeyScan(plan), prefix, cache.joined_keys_max) if may_fit else None
     if index is not None:
-        return _select_indexed(plan, (), prefix, index)
+        return _select_indexed(plan, (), prefix, index, deleted)
     probe = find_probe()
     if probe is None:
-        return select_latest(plan, conditions, prefix)
+        return select_latest(plan, conditions, prefix, deleted)
     scan = ProbeScan(plan, probe, cache)
-    return _select_scanned(scan, ())._replace(facts=scan.topic_facts)
+    return _select_scanned(scan, deleted)._replace(facts=scan.topic_facts)
 
 
-def _select_scanned(scan: KeyScan, conditions: Sequence[Filter]) -> LatestRecords:
+def _select_scanned(scan: KeyScan, deleted: DeletedRanges | None) -> LatestRecords:
     plan = scan.plan
-    places, spread, changes = _choose(_iter_buckets(scan), is_ordered=False)
+    places, spread, changes, inside = _choose(_iter_buckets(scan), deleted, is_ordered=False)
     reserve_memory(2 * places.nbytes)
     places = places.take(sort_places(places))
-    contents = partial(ContentScan, plan, conditions)
+    contents = partial(ContentScan, plan, scan.conditions)
     chosen = replace(plan, sources=[LatestSource(plan, places)])
-    return LatestRecords(chosen, scan.facts, spread, changes, contents)
+    suspects = None
+    if deleted is not None and len(inside):
+        suspects = Suspects(inside, deleted, scan, partial(LatestSource, plan))
+    return LatestRecords(chosen, scan.facts, spread, changes, contents, suspects=suspects)
 
 
-def _select_indexed(plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPrefix, index: KeyIndex) -> LatestRecords:
+def _select_indexed(
+    plan: ScanPlan, conditions: Sequence[Filter], prefix: LogPrefix, index: KeyIndex, deleted: DeletedRanges | None
+) -> LatestRecords:
     rows, facts = index.rows, index.facts
     open_source = partial(LatestSource, plan, prefix=prefix, current=rows["place"])
     contents = partial(ContentScan, plan, ())
     if conditions:
         rows, facts = _filter_keys(index, Conditions(conditions, None), open_source)
         contents = partial(ContentScan, replace(plan, sources=[open_source(rows["place"])]), ())
-    places, spread, changes = _choose([rows], is_ordered=True)
+    places, spread, changes, inside = _choose([rows], deleted, is_ordered=True)
     chosen = replace(plan, sources=[open_source(places)])
-    return LatestRecords(chosen, facts, spread, changes, contents, None if conditions else prefix)
+    suspects = None
+    if deleted is not None and len(inside):
+        suspects = Suspects(inside, deleted, KeyScan(plan), open_source, prefix)
+    return LatestRecords(chosen, facts, spread, changes, contents, None if conditions else prefix, suspects)
 
 
-def _choose(parts: Iterable[Rows], *, is_ordered: bool) -> tuple[Rows, Conflicts, ChangeSummary]:
+def _choose(parts: Iterable[Rows], deleted: DeletedRanges | None, *, is_ordered: bool) -> _Choice:
     chosen, spread, changes = list[Rows](), Conflicts(), ChangeSummary()
+    suspects: list[Rows] = []
     for rows in parts:
+        if deleted is not None:
+            suspects.append(deleted.select_suspects(rows))
+            reserve_memory(2 * sum(one.nbytes for one in suspects))
         spread = spread.add(rows)
         changes.add(rows, is_ordered=is_ordered)
         chosen.append(rows["place"].view((np.void, PLACE.itemsize)).compress(rows["is_chosen"]))
@@ -142,7 +211,7 @@ def _choose(parts: Iterable[Rows], *, is_ordered: bool) -> tuple[Rows, Conflicts
                 " _key, or query the topic itself."
             )
     reserve_memory(sum(one.nbytes for one in chosen))
-    return np.concatenate(chosen).view(PLACE), spread, changes
+    return _Choice(np.concatenate(chosen).view(PLACE), spread, changes, concat_rows(suspects))
 
 
 def _filter_keys(

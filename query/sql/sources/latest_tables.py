@@ -4,11 +4,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from operator import gt
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from sharding.api.materialized import QueryKind
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot, WriterSchemas
+from sharding.api.topics import Topic
 from sharding.errors import SchemaUnavailableError, ShardingError
 from sharding.topics.configs import is_compacted, skipped_schemas
 from store.errors import RegistryAwayError
@@ -17,9 +18,11 @@ from store.inspection.warning_codes import WarningCode
 from store.model.events import TIMESTAMP_MS_MIN
 from store.model.queries import AnyOf, Filter
 from store.query.key_scan import KeyFacts
+from store.query.latest_corrections import DeletedRanges, OutdatedKeys
 from store.query.latest_records import Conflicts, LatestRecords, select_joined, select_latest
 from store.query.planner import ScanPlan
 
+from ...checks.correction_notices import OUTDATED, describe_remedy
 from ..binding.statement import Statement
 from ..binding.table_names import LATEST_SUFFIX
 from ..engine.executor import StatementExecutor
@@ -30,6 +33,7 @@ from .join_probes import JoinProbes
 KEYLESS: Final = "the record has no key"
 EXPIRED: Final = "retention has removed its oldest records"
 _REWRITE: Final = "write the current rows to a new topic"
+_RANGES_ENTRY: Final = "_deleted_ranges"
 
 
 class LatestTables(NamedTuple):
@@ -54,7 +58,9 @@ async def open_latest_tables(  # noqa: PLR0913 - a statement and its context
     """`snapshots` has those of the topics, and they must cover all time. Only a step has `probes`."""
     if not statement.latest:
         return LatestTables()
-    found = await executor.run(lambda _: select_tables(statement, snapshots, filters, probes))
+    topics = {statement.tables[name] for name in statement.latest}
+    deleted = {topic: load_deleted_ranges(node, topic, snapshots[topic]) for topic in topics}
+    found = await executor.run(lambda _: select_tables(statement, snapshots, filters, probes, deleted))
     scans = {name: found[statement.tables[name]].plan for name in statement.latest}
     warnings: list[TopicWarning] = []
     inspectors: dict[str, ChangeInspector] = {}
@@ -69,11 +75,28 @@ async def open_latest_tables(  # noqa: PLR0913 - a statement and its context
     return LatestTables(scans, inspectors, warnings)
 
 
+def load_deleted_ranges(node: NodeApi, topic: str, snapshot: StreamSnapshot) -> DeletedRanges | None:
+    """Return the ranges that were deleted from a topic, or None if there are none. A ledger may be long to read."""
+    topic_id = node.topics.get(topic).topic_id.bytes
+    number = node.erasures.get_deletion_number(topic_id)
+    if not number:
+        return None
+    if snapshot.prefix is not None:
+        cached = cast("tuple[int, DeletedRanges] | None", snapshot.prefix.cache.get(_RANGES_ENTRY))
+        if cached is not None and cached[0] == number:
+            return cached[1]
+    ranges = DeletedRanges([entry.to_erasure(0) for entry in node.erasures.list_deletions(topic_id)])
+    if snapshot.prefix is not None:
+        snapshot.prefix.cache.replace(_RANGES_ENTRY, (number, ranges), ranges.size_bytes)
+    return ranges
+
+
 def select_tables(
     statement: Statement,
     snapshots: Mapping[str, StreamSnapshot],
     filters: TableFilters,
     probes: JoinProbes | None = None,
+    deleted: Mapping[str, DeletedRanges | None] | None = None,
 ) -> dict[str, LatestRecords]:
     """Choose the records of a statement's tables, by topic. Blocks."""
     alternatives: dict[str, list[Sequence[Filter]]] = {}
@@ -83,10 +106,11 @@ def select_tables(
     chosen: dict[str, LatestRecords] = {}
     for topic, own in alternatives.items():
         plan, prefix = snapshots[topic].scan_plan, snapshots[topic].prefix
+        ranges = None if deleted is None else deleted[topic]
         if probes is None:
-            chosen[topic] = select_latest(plan, [AnyOf(own)], prefix)
+            chosen[topic] = select_latest(plan, [AnyOf(own)], prefix, ranges)
         else:
-            chosen[topic] = select_joined(plan, [AnyOf(own)], prefix, partial(probes.find_probe, topic))
+            chosen[topic] = select_joined(plan, [AnyOf(own)], prefix, partial(probes.find_probe, topic), ranges)
     return chosen
 
 
@@ -126,6 +150,11 @@ async def find_latest_warnings(  # noqa: PLR0913 - a choice and its statement
                 WarningCode.SCATTERED_KEYS, topic, one, "keys are in several partitions", advice, one.spread
             )
         )
+    suspects = one.suspects
+    if suspects is not None:
+        outdated = await executor.run(lambda _: suspects.find_outdated())
+        if outdated is not None:
+            warnings.append(_describe_outdated(node.topics.get(topic), one, outdated))
     if first_ms < (intact_ms := await _find_intact_ms(node, topic, snapshot, now_ms)):
         warnings.append(_describe_expired(topic, one, now_ms - intact_ms))
     # The last window or match of a key does not claim to be the key's current state.
@@ -193,6 +222,24 @@ def _describe_expired(topic: str, found: LatestRecords, age_ms: int) -> TopicWar
         f" {_REWRITE} with cleanup.policy=compact."
     )
     return _describe_stale(WarningCode.EXPIRED_KEYS, topic, found, EXPIRED, advice)
+
+
+def _describe_outdated(topic: Topic, found: LatestRecords, outdated: OutdatedKeys) -> TopicWarning:
+    partition, offset = outdated.at
+    keys = "1 key" if outdated.key_count == 1 else f"{outdated.key_count:,} keys"
+    return make_warning(
+        WarningCode.OUTDATED_KEYS,
+        topic=topic.name,
+        count=outdated.key_count,
+        total=found.facts.read_count,
+        partition=partition,
+        offset=offset,
+        cause=OUTDATED,
+        message=(
+            f"{topic.name}{LATEST_SUFFIX} is outdated for {keys}, because {OUTDATED}. An example is the record at"
+            f" offset {offset} of partition {partition}. {describe_remedy(topic, outdated.first_ms)}"
+        ),
+    )
 
 
 def _describe_stale(

@@ -48,7 +48,7 @@ from ..pushdown.plans import NotPushableError, Selection
 from ..pushdown.time_zones import has_agreed_days
 from ..sources.change_inspector import ChangeInspector
 from ..sources.change_uses import list_fields
-from ..sources.latest_tables import find_latest_warnings
+from ..sources.latest_tables import find_latest_warnings, load_deleted_ranges
 from ..syntax.constant_times import StatementInputs
 from .analysis import AnalyzedStatement, DirectSelect
 from .formula_planning import plan_formulas
@@ -330,7 +330,9 @@ async def _select_latest(
     Return None if some differ from their source table, because only the statement's tree shows whether that matters.
     """
     executor, span = request.executor, bound.query.span
-    latest = await executor.run(lambda _: select_latest(snapshot.scan_plan, bound.query.conditions, snapshot.prefix))
+    conditions = bound.query.conditions
+    deleted = load_deleted_ranges(request.node, plan.topic, snapshot)
+    latest = await executor.run(lambda _: select_latest(snapshot.scan_plan, conditions, snapshot.prefix, deleted))
     if await _has_changed_rows(request, plan, span, snapshot, latest):
         return None
     warnings = await find_latest_warnings(

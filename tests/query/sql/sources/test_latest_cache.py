@@ -38,13 +38,13 @@ async def create(node, kind):
 @pytest.fixture
 def work(monkeypatch):
     """Count the keys that are scanned, and the records that are fetched."""
-    counts, add, read_arrays = {"scanned": 0, "fetched": 0}, key_scan._HighestOffsets.add, latest_source.read_arrays
+    counts, add, read_arrays = {"scanned": 0, "fetched": 0}, key_scan._HighestRanks.add, latest_source.read_arrays
 
     def count(name, block):
         counts[name] += len(block)
         return block
 
-    monkeypatch.setattr(key_scan._HighestOffsets, "add", lambda own, block: add(own, count("scanned", block)))
+    monkeypatch.setattr(key_scan._HighestRanks, "add", lambda own, block: add(own, count("scanned", block)))
     monkeypatch.setattr(latest_source, "read_arrays", lambda a, block, b: read_arrays(a, count("fetched", block), b))
     return counts
 
