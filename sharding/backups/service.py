@@ -423,7 +423,7 @@ def _check_partition(record: TopicRecord, index: int) -> None:
 
 def _has_unrecorded_deletion(chain: Chain, index: int, ledger: ErasureLedger) -> bool:
     for erasure in chain.open_erasures:
-        if erasure.scope is None or erasure.digest in chain.reopened_digests:
+        if erasure.scope is None:
             continue
         entry = ledger.entries.get(erasure.digest)
         recorded_end = 0 if entry is None else entry.to_erasure(index).end_offset
