@@ -87,7 +87,9 @@ EXAMPLES = {
     "quotas set": "quotas set producer_byte_rate=1000 --for-user bob",
     "quotas list": "quotas list",
     "quotas remove": "quotas remove --for-user bob",
+    "delete": "delete orders --from 2020-01-01 --to now --yes --no-wait",
     "erase": "erase orders --key ada --no-wait",
+    "topics truncate": "topics truncate orders --yes",
     "topics delete": "topics delete orders",
 }
 

@@ -20,6 +20,7 @@ from gateway.wire.headers import (
 from gateway.wire.messages import (
     api_versions,
     create_topics,
+    delete_records,
     delete_topics,
     describe_acls,
     describe_configs,
@@ -107,6 +108,9 @@ INIT_PRODUCER_ID: Final = ClientApi(
 
 CREATE_TOPICS: Final = ClientApi(
     19, 5, create_topics.FLEXIBLE_FROM, create_topics.REQUEST_ENCODERS, create_topics.RESPONSE_DECODERS
+)
+DELETE_RECORDS: Final = ClientApi(
+    21, 2, delete_records.FLEXIBLE_FROM, delete_records.REQUEST_ENCODERS, delete_records.RESPONSE_DECODERS
 )
 DELETE_TOPICS: Final = ClientApi(
     20, 5, delete_topics.FLEXIBLE_FROM, delete_topics.REQUEST_ENCODERS, delete_topics.RESPONSE_DECODERS

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, Self, TypeVar, cast
 
 from gateway.wire.error_codes import ErrorCode
 from gateway.wire.errors import WireError
+from gateway.wire.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from gateway.wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from gateway.wire.messages.find_coordinator import FindCoordinatorRequest
@@ -30,6 +31,7 @@ from store.records.batches import PREFIX_BYTES, BatchHeader, Buffer, Producer, c
 
 from .connection import (
     CLIENT_ID,
+    DELETE_RECORDS,
     DESCRIBE_CONFIGS,
     FETCH,
     FIND_COORDINATOR,
@@ -208,6 +210,20 @@ class KafkaCluster:
                 if batch.header.base_offset not in hidden:
                     yield batch
                 offset = batch.header.last_offset + 1
+
+    def delete_records(self, topic: str, ends: Mapping[int, int]) -> None:
+        """Delete the records below an offset in each of these partitions. A retry deletes nothing else."""
+
+        def attempt() -> None:
+            requests: dict[Address, DeleteRecordsRequest] = {}
+            for leader, led in self._group_by_leader([(topic, index) for index in ends]).items():
+                partitions = [DeleteRecordsPartition(index, ends[index]) for _, index in led]
+                requests[leader] = DeleteRecordsRequest([DeleteRecordsTopic(topic, partitions)], ADMIN_TIMEOUT_MS)
+            for response in self._pool.call_each(DELETE_RECORDS, requests).values():
+                for result in response.topics[0].partitions:
+                    check_code(result.error_code, f"deleting records of partition {result.partition_index} of {topic}")
+
+        self.retry(f"deleting the records of {topic}", attempt)
 
     def connect_to_controller(self) -> NodeConnection:
         """Connect to the controller, which creates and deletes topics. Raises RetriableKafkaError or OSError."""

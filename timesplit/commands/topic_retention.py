@@ -6,7 +6,7 @@ from typing import Final, cast
 import click
 
 from sharding.maintenance.disk_messages import RetentionLimits
-from sharding.topics.configs import is_compacted
+from sharding.topics.configs import is_compacted, makes_runs
 from store.inspection.fix_commands import topics_command
 
 from ..clients.node_client import Row
@@ -16,9 +16,10 @@ from .time_options import format_timestamp
 LIMIT_NAMES: Final = ("records", "history", "next_history")
 HISTORY_SETTINGS: Final = {"age_ms": "history.retention.ms", "size_bytes": "history.retention.bytes"}
 RECORD_SETTINGS: Final = {"age_ms": "retention.ms", "size_bytes": "retention.bytes"}
+NEWEST_SPLIT_NOTE: Final = ", except for the newest split (set the time limit again to include it)"
 
 
-def format_retention(retention: Row) -> dict[str, str]:
+def format_retention(retention: Row, *, is_stream: bool) -> dict[str, str]:
     """Describe the limits that are in force. A node of an older release reports none."""
     limits = {
         name: RetentionLimits(cast("int", limit["age_ms"]), cast("int", limit["size_bytes"]))
@@ -30,7 +31,19 @@ def format_retention(retention: Row) -> dict[str, str]:
     history = str(limits["history"])
     if "next_history" in limits:
         history += f"; from {format_timestamp(cast('int', retention['next_history_ms']))}, {limits['next_history']}"
-    return {"record retention": str(limits["records"]), "history retention": history}
+    records = str(limits["records"])
+    if is_stream and retention.get("keeps_newest_split"):
+        if limits["records"].retention_ms >= 0:
+            records += ", except for records that are not sealed"
+        if limits.get("next_history", limits["history"]).retention_ms >= 0:
+            history += NEWEST_SPLIT_NOTE
+    return {"record retention": records, "history retention": history}
+
+
+def has_history(description: Row) -> bool:
+    """Return whether a topic is sealed into Parquet files. Its settings may be hidden from the user."""
+    configs = cast("Mapping[str, str] | None", description["configs"])
+    return description.get("schema") is not None if configs is None else makes_runs(configs)
 
 
 def has_limit(description: Row) -> bool:
@@ -42,7 +55,8 @@ def has_limit(description: Row) -> bool:
 
 def show_retention(description: Row) -> None:
     """Print a topic's limits on standard error."""
-    for name, text in format_retention(cast("Row", description.get("retention", {}))).items():
+    retention = cast("Row", description.get("retention", {}))
+    for name, text in format_retention(retention, is_stream=has_history(description)).items():
         click.echo(f"{name}: {text}", err=True)
 
 

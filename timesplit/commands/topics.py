@@ -1,4 +1,4 @@
-"""`timesplit topics`: list, describe, create, alter, copy and delete topics, and propose their attributes."""
+"""`timesplit topics`: list, describe, create, alter, copy, truncate and delete topics, and propose their attributes."""
 
 import re
 import sys
@@ -12,7 +12,7 @@ from store.model.identifiers import split_at_commas, unquote_name
 
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, RetryingClient, Row, get_rows, make_path
-from . import propose
+from . import propose, topic_truncate
 from .aliases import DefaultListGroup
 from .connection_options import add_connection_options, node_options, topic_argument
 from .data_warnings import check_topic, show_value_counts, show_warnings
@@ -31,7 +31,7 @@ from .tables import show_json, show_properties, show_table
 from .time_options import format_timestamp, parse_time_ms
 from .topic_copy import run_copy
 from .topic_requests import send_topic_request
-from .topic_retention import format_retention, has_limit, show_keep_command, show_retention
+from .topic_retention import format_retention, has_history, has_limit, show_keep_command, show_retention
 
 COMPUTED = re.compile(r"(.+?)(=)\s*(double\s*=.*)")
 INDEXES_HELP = "All attributes to index for lookups by value, comma-separated. Use _key for the record key."
@@ -86,14 +86,14 @@ def describe(topic: str, address: NodeTarget, *, is_json: bool) -> None:
             if isinstance(promoted_ms := source["promoted_ms"], int):
                 facts["promoted"] = format_timestamp(promoted_ms)
         retention = cast("Row", facts.pop("retention", {}))
-        facts |= format_retention(retention)
+        facts |= format_retention(retention, is_stream=has_history(found))
         if second_copy:
             facts["second copy"] = second_copy.format_packs()
         deduplication = cast("Row", facts.pop("deduplication", {}))
         facts |= _format_deduplication(deduplication)
         if reason := facts.get("reason"):
             facts["reason"] = add_connection_options(str(reason))
-        show_properties(facts, in_full=("configs", "declarations", "reason"))
+        show_properties(facts, in_full=("configs", "declarations", "reason", "record retention", "history retention"))
         if second_copy:
             click.echo(second_copy.message, err=True)
         if mirror_problem:
@@ -340,6 +340,7 @@ def delete(topic: str, address: NodeTarget, *, is_json: bool) -> None:
 
 
 command.add_command(propose.command)
+command.add_command(topic_truncate.command)
 
 
 def _summarize_configs(topic: Row) -> object:
