@@ -103,7 +103,8 @@ class TopicRetention:
     """The limits that are in force for a topic's records and for its Parquet history.
 
     While a shorter limit is delayed, `next_history` applies from `next_history_ms` on, and `pending_deletion` has the
-    history that it will delete at that time, which may be 0 bytes.
+    history that it will delete at that time, which may be 0 bytes. With `keeps_newest_split`, the limits spare the
+    open and the newest sealed split of a stream, so that it never becomes empty.
     """
 
     records: RetentionLimit
@@ -111,6 +112,7 @@ class TopicRetention:
     next_history: RetentionLimit | None = None
     next_history_ms: int | None = None
     pending_deletion: HistoryDeletion | None = None
+    keeps_newest_split: bool = False
 
 
 class TopicsApi(Protocol):

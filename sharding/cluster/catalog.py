@@ -52,6 +52,7 @@ from ..topics.configs import (
 from ..topics.history_limits import FOLLOWS_RECORDS, HistoryHold, compute_hold
 from ..topics.materialized_rules import find_limit_error
 from ..topics.names import INTERNAL_NAMES, check_topic_name
+from ..topics.newest_split import NEWEST_EXPIRY_MIN_FORMAT, expires_after_change
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
 from .remote_catalog import EMPTIED_TOPICS_MIN_FORMAT, REMOTE_MIN_FORMAT, RemoteCatalog
 from .sync_catalog import SyncCatalog
@@ -171,6 +172,7 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
     `reads_header_ids` is the default for `schema.ids.headers`, which is true for topics created with data format 7.
     `field_ids` is None before data format 8, and until an Iceberg table from that time has supplied its own.
     `history_hold` (data format 9) may have ended, so read it with `find_hold`. `mirror` needs that format too.
+    `expires_newest_split` (data format 11) means that retention empties the stream when it is quiet.
     """
 
     topic_id: bytes
@@ -191,6 +193,7 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
     materialized: ViewDefinition | None = None
     history_hold: HistoryHold | None = None
     mirror: MirrorRecord | None = None
+    expires_newest_split: bool = False
 
     @property
     def is_mirror(self) -> bool:
@@ -214,6 +217,9 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
         after = msgspec.structs.replace(self, configs=configs)
         if now_ms is None:
             return after
+        if data_format >= NEWEST_EXPIRY_MIN_FORMAT:
+            is_marked = expires_after_change(self.configs, changes, is_marked=self.expires_newest_split)
+            after = msgspec.structs.replace(after, expires_newest_split=is_marked)
         if has_events(configs) != has_events(self.configs):
             # As the stream's default, this limit outlasts an AlterConfigs request that omits it.
             if changes.get("history.retention.ms") == str(FOLLOWS_RECORDS):

@@ -5,7 +5,7 @@ A node without a replica of partition 0 does not know when splits were closed, a
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from store.model.timestamps import format_timestamp_ms
@@ -16,12 +16,27 @@ from ..cluster.catalog import Catalog, TopicRecord
 from ..errors import ShardingError
 from ..streams.local_topics import LocalTopic, LocalTopics
 from ..streams.runs.expiry import describe_splits
-from ..streams.runs.retention import HistoryBounds, SealedSplit, find_first_retained
+from ..streams.runs.retention import HistoryBounds, SealedSplit, find_first_retained, with_empty_successor
 from ..topics.configs import is_tiered, makes_runs
 from ..topics.history_limits import HistoryHold, Limits, compute_history_limits, compute_record_limits
 from .disk_messages import RetentionLimits, format_size
 
 REMINDER_MS: Final = 3_600_000
+
+
+class _Rule(NamedTuple):
+    """All that decides which splits a topic retains."""
+
+    limits: Limits
+    expires_newest_split: bool
+
+    def find_first_retained(self, splits: Sequence[SealedSplit], partition_count: int, at_ms: int) -> int:
+        candidates = with_empty_successor(splits, at_ms) if self.expires_newest_split else splits
+        return find_first_retained(candidates, HistoryBounds(*self.limits), partition_count, at_ms)
+
+
+def _read_rule(record: TopicRecord, hold: HistoryHold | None) -> _Rule:
+    return _Rule(compute_history_limits(record, hold), record.expires_newest_split and makes_runs(record.configs))
 
 
 class DeletionForecast:
@@ -41,14 +56,16 @@ class DeletionForecast:
     def describe(self, topic: Topic) -> TopicRetention:
         record = self._catalog.topics.get(topic.topic_id.bytes)
         records, history = (RetentionLimit(*one(topic)) for one in (compute_record_limits, compute_history_limits))
+        keeps_newest_split = record is not None and not record.expires_newest_split
         if record is None or (hold := record.find_hold(self._now_ms())) is None:
-            return TopicRetention(records=records, history=history)
+            return TopicRetention(records=records, history=history, keeps_newest_split=keeps_newest_split)
         return TopicRetention(
             records=records,
             history=RetentionLimit(*compute_history_limits(record, hold)),
             next_history=history,
             next_history_ms=hold.until_ms,
             pending_deletion=self.find_pending(record),
+            keeps_newest_split=keeps_newest_split,
         )
 
     def list_led_pending(self) -> list[tuple[TopicRecord, HistoryDeletion]]:
@@ -82,7 +99,7 @@ class DeletionForecast:
         if (local := self._topics.find_local(before.topic_id)) is None:
             return []
         now_ms = self._now_ms()
-        old, new = (compute_history_limits(one, one.find_hold(now_ms)) for one in (before, after))
+        old, new = (_read_rule(one, one.find_hold(now_ms)) for one in (before, after))
         # Disabling remote storage deletes the splits that only the bucket has, and all older ones.
         is_disabled = is_tiered(before.configs) and not is_tiered(after.configs)
         uploaded = self._catalog.remote.get_topic(after.topic_id).splits if is_disabled else {}
@@ -97,12 +114,12 @@ class DeletionForecast:
         """Return None for a topic that neither has nor gets Parquet files, because its hold has no effect."""
         if not makes_runs(record.configs) and not _has_events(local):
             return None
-        old, new = compute_history_limits(record, hold), compute_history_limits(record)
+        old, new = _read_rule(record, hold), _read_rule(record, None)
         dropped = self._list_dropped(local, old, new, hold.until_ms)
         return _summarize_hold(record, hold, dropped, local.history.published)
 
     def _list_dropped(
-        self, local: LocalTopic, old: Limits, new: Limits, at_ms: int, evicted_end: int = 0
+        self, local: LocalTopic, old: _Rule, new: _Rule, at_ms: int, evicted_end: int = 0
     ) -> list[SplitManifest]:
         """Return the splits that only the old limits retain at this time. Those below `evicted_end` go in any case."""
         manifests = local.history.published
@@ -111,7 +128,7 @@ class DeletionForecast:
         except ShardingError:
             splits = [SealedSplit(one.number, one.span.end_ms - 1, one.size_bytes) for one in manifests]
         count = local.topic.partition_count
-        first, end = (find_first_retained(splits, HistoryBounds(*one), count, at_ms) for one in (old, new))
+        first, end = (rule.find_first_retained(splits, count, at_ms) for rule in (old, new))
         return [one for one in manifests if first <= one.number < max(end, evicted_end)]
 
 

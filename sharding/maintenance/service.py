@@ -32,6 +32,7 @@ from .disk_budget import DiskBudget, DiskSettings, SpaceReclaimers
 from .disk_usage import TopicFacts
 from .memory_budget import MemoryBudget, MemorySettings
 from .object_scrub import ObjectScrubber
+from .quiet_streams import QuietStreams
 from .scrub import Scrubber, ScrubSettings
 from .space_seals import SpaceSeals
 
@@ -82,6 +83,7 @@ class Maintenance:
         )
         time.expiry.on_checked.subscribe(self.forecast.log_reminders)
         time.expiry.on_checked.subscribe(seals.replace_expired_newest)
+        time.expiry.on_checked.subscribe(QuietStreams(time, seals, logger).expire)
         self.id_expiry = TransactionalIdExpiry(self._shards, now_ms=core.common_time.read_expiry_ms, logger=logger)
         limiter = anyio.CapacityLimiter(2)
         self.packer = Packer(

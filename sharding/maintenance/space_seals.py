@@ -2,6 +2,7 @@
 
 Retention keeps the records of a stream's open split, and its newest sealed split. Both usually wait for the next cut by
 age or size, which a disk that rejects writes cannot afford. Small splits are left alone, so that cuts stay rare.
+`quiet_streams` makes such seals whatever the disk's state, for the topics that have asked for it.
 """
 
 import logging
@@ -11,6 +12,7 @@ from dataclasses import dataclass
 from ..errors import ShardingError
 from ..streams.local_topics import StreamTopic
 from ..streams.runs.tiered_space import SHORT_DISK_SPLIT_BYTES
+from ..streams.spread.progress import TopicProgress
 from ..streams.time_services import TimeServices
 
 
@@ -48,8 +50,13 @@ class SpaceSeals:
 
     async def _measure_open_split(self, topic: StreamTopic) -> int | None:
         """Return the size of the open split, or None if it cannot be sealed now. Raises: ShardingError."""
+        progress = await self.read_sealable(topic)
+        return None if progress is None else sum(one.size_bytes for one in progress.get_open())
+
+    async def read_sealable(self, topic: StreamTopic) -> TopicProgress | None:
+        """Return a topic's progress, or None if its open split cannot be sealed now. Raises: ShardingError."""
         if not topic.makes_runs or topic.is_restoring or not self.time.sealer.space.may_seal(topic):
             return None
         progress = await self.time.progress.read(topic)
         # Without a leader, the cut would wait for its timeout, and delay the other topics.
-        return sum(one.size_bytes for one in progress.get_open()) if progress.leaderless is None else None
+        return progress if progress.leaderless is None else None

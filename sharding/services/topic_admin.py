@@ -74,6 +74,7 @@ from ..topics.guessed_attributes import find_guess_changes, keep_widenings
 from ..topics.history_limits import HOLD_MIN_FORMAT, RESET_HOLD_MIN_FORMAT
 from ..topics.materialized_rules import check_not_derived, check_view_settings
 from ..topics.mirror_rules import check_mirror_settings
+from ..topics.newest_split import NEWEST_EXPIRY_MIN_FORMAT, expires_from_creation
 from ..topics.schemas_topic import SCHEMAS_TOPIC, check_managed_settings, check_unmanaged
 from ..topics.text_numbers import find_text_number_changes
 
@@ -453,6 +454,7 @@ class TopicAdmin:
             reads_header_ids=await self._default_header_ids(checked),
             materialized=request.materialized,
             mirror=request.mirror,
+            expires_newest_split=await self._expires_newest_split(checked),
         )
         if record.is_mirror:
             check_mirror_settings(record.name, checked)
@@ -566,6 +568,9 @@ class TopicAdmin:
         if is_restoring(configs) and not reads_header_ids(configs, default=True):
             return False
         return await self._formats.wait_if_supported(HEADER_IDS_MIN_FORMAT)
+
+    async def _expires_newest_split(self, configs: Mapping[str, str]) -> bool:
+        return expires_from_creation(configs) and await self._formats.wait_if_supported(NEWEST_EXPIRY_MIN_FORMAT)
 
     async def _default_recovery_ms(self) -> int:
         recovery_ms = self._settings.recovery_ms

@@ -262,6 +262,10 @@ class TimeServices:
         self._unsubscribers: list[Callable[[], None]] = []
         self._tasks: list[asyncio.Task[None]] = []
 
+    @property
+    def node(self) -> TimeNode:
+        return self._node
+
     def sealed_until(self, topic_id: bytes, partition: int) -> int | None:
         """Return the offset below which a partition is historic on this node, or None if its topic never has runs."""
         local = self.topics.find_local(topic_id)

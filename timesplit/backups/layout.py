@@ -179,6 +179,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     `last_records` has the offset and a short checksum of the last record that was read, by partition.
     `is_exact` says whether the topics with this `generation` and `saved_ms` are an exact cut. Release 0.4 omits it.
     `deletions` has the time ranges that had been deleted when it was saved. Its packs may still have their records.
+    `expires_newest_split` means that retention empties the topic when it is quiet, which no topic of 0.4 does.
     """
 
     name: str
@@ -208,6 +209,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     is_exact: bool | None = None
     inexactness: Inexactness | None = None
     deletions: list[LedgerEntry] = []
+    expires_newest_split: bool = False
 
     @property
     def has_unknown_tail(self) -> bool:

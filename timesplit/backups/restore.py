@@ -24,6 +24,7 @@ from sharding.topics.configs import (
     is_view_enabled,
     needs_colocation,
 )
+from sharding.topics.newest_split import TIME_LIMITS
 from sharding.topics.schemas_topic import SCHEMAS_TOPIC, is_managed
 from store.index.tick_emission import ViewKind
 from store.records.erasure_ledger import LEDGER_MIN_FORMAT, ErasureLedger
@@ -336,6 +337,10 @@ def _finish_restore(client: NodeClient, loader: TopicLoader) -> None:
             settings["recovery.ms"] = str(topic.history.default_recovery_ms)
     _check_owner(client.request_object("GET", make_path("topics", name)), loader)
     _change_settings(client, name, settings)
+    limits = {setting: topic.configs[setting] for setting in TIME_LIMITS if setting in topic.configs}
+    if topic.expires_newest_split and limits:
+        # A restored topic keeps its newest split until a time limit is set again.
+        _change_settings(client, name, limits)
 
 
 def _change_settings(client: NodeClient, name: str, settings: Mapping[str, str | None]) -> None:

@@ -190,6 +190,7 @@ class TopicSaver:
             last_records=self._last_records,
             materialized=self.view,
             mirror=source.mirror,
+            expires_newest_split=source.expires_newest_split,
         )
         return self._make_result(topic)
 

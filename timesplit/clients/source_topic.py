@@ -45,6 +45,8 @@ class SourceTopic:
         self.configs = cast("Mapping[str, str]", description["configs"])
         self.mirror: MirrorState | None = msgspec.convert(description.get("mirror"), MirrorState | None)
         self.inheritable_configs = {**self.configs, **_read_held(description)}
+        retention = cast("Row", description.get("retention", {}))
+        self.expires_newest_split = retention.get("keeps_newest_split") is False
         # For each partition, the log start to which retention or DeleteRecords have moved while it was read.
         self.moved_log_starts: dict[int, int] = {}
 

@@ -90,9 +90,10 @@ function formatLimit({ age_ms: ageMs, size_bytes: size }) {
   return [ageMs >= 0 && `for ${formatDuration(ageMs)}`, size >= 0 && `up to ${formatBytes(size)} per partition`].filter(Boolean).join(" and ") || "indefinitely";
 }
 
-function describeRetention({ records, history, next_history: next, next_history_ms: nextMs }) {
+function describeRetention({ records, history, next_history: next, next_history_ms: nextMs, keeps_newest_split: keepsNewest }, isStream) {
   const later = next ? `, and from ${new Date(nextMs).toISOString().slice(0, 16).replace("T", " ")} UTC ${formatLimit(next)}` : "";
-  return `Retention keeps records ${formatLimit(records)}, and Parquet history ${formatLimit(history)}${later}.`;
+  const exception = isStream && keepsNewest && (next ?? history).age_ms >= 0 ? " The newest split stays until you set the time limit again." : "";
+  return `Retention keeps records ${formatLimit(records)}, and Parquet history ${formatLimit(history)}${later}.${exception}`;
 }
 
 function describeDeduplication({ configured_ms: configuredMs, window_ms: windowMs, dropped_count: droppedCount }) {
@@ -129,7 +130,7 @@ export function openSettings({ path }) {
   return {
     node: make("div.block.settings", {}, retention, deduplication, controls, table),
     async refresh({ topic, cluster }) {
-      retention.textContent = describeRetention(topic.retention);
+      retention.textContent = describeRetention(topic.retention, topic.schema !== null);
       const report = topic.deduplication;
       deduplication.hidden = !report;
       if (report) render(deduplication, make("p", {}, describeDeduplication(report)), report.warnings.length > 0 && make("ul.data-warnings", {}, report.warnings.map((text) => make("li", {}, withCode(text)))));

@@ -20,9 +20,10 @@ from ...runtime.clock_guard import JUMP_MS_MIN
 from ...shards.shard_state import Chain
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from ..spread.progress import ProgressReader, TopicProgress
-from .retention import HistoryBounds, SealedSplit, find_first_retained, may_expire
+from .retention import HistoryBounds, SealedSplit, find_first_retained, may_expire, with_empty_successor
 
 CHECK_S: Final = 60.0
+RECHECK_S: Final = 10.0
 
 
 class RunExpiry:
@@ -41,12 +42,19 @@ class RunExpiry:
         self._node = node
         self._topics = topics
         self._logger = logger
+        self._is_recheck_due = False
 
     async def run(self) -> None:
         """Check for expired splits periodically until cancelled."""
         while True:
-            await anyio.sleep(CHECK_S)
+            pause_s = RECHECK_S if self._is_recheck_due else CHECK_S
+            self._is_recheck_due = False
+            await anyio.sleep(pause_s)
             await self.check()
+
+    def check_again_soon(self) -> None:
+        """Shorten the next pause, because a seal that has just begun will let a split expire."""
+        self._is_recheck_due = True
 
     async def check(self) -> None:
         """Drop the expired splits of all topics that this node leads."""
@@ -71,8 +79,7 @@ class RunExpiry:
         """Return whether a led topic's last sealed split is kept only as the newest. Raises: ShardingError."""
         now_ms = self._node.common_time.read_expiry_ms()
         splits = describe_splits(self._topics, topic, self._topics.get_history(topic).published[-1:])
-        successors = [SealedSplit(one.number + 1, now_ms, 0) for one in splits]
-        first = find_first_retained([*splits, *successors], self._read_bounds(topic, now_ms), 1, now_ms)
+        first = find_first_retained(with_empty_successor(splits, now_ms), self._read_bounds(topic, now_ms), 1, now_ms)
         return any(one.number < first for one in splits)
 
     def _read_bounds(self, topic: StreamTopic, now_ms: int) -> HistoryBounds:

@@ -51,6 +51,11 @@ def find_first_retained(splits: Sequence[SealedSplit], bounds: HistoryBounds, pa
     return splits[-1].number if splits else 0
 
 
+def with_empty_successor(splits: Sequence[SealedSplit], now_ms: int) -> Sequence[SealedSplit]:
+    """Return the splits as they would be after one more seal, which lets the newest of them expire."""
+    return [*splits, SealedSplit(splits[-1].number + 1, now_ms, 0)] if splits else []
+
+
 def may_expire(oldest: Sequence[SealedSplit], bounds: HistoryBounds, now_ms: int) -> bool:
     """Return False if the two oldest splits show that all are retained. Only a limit on size needs the others."""
     if len(oldest) < 2:

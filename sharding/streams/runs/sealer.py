@@ -174,6 +174,10 @@ class Sealer:
         """Return whether this node is sealing a closed split of the topic, for any leader, or checking for one."""
         return topic_id in self._sealing or any(topic_id == job_topic_id for job_topic_id, _ in self._runner.running)
 
+    def may_have_open_records(self, topic_id: bytes) -> bool:
+        """Return False if the open split of a led stream is known to be empty. This asks no other node."""
+        return topic_id in self._since_ms
+
     def may_write_freed_records(self, topic_id: bytes) -> bool:
         """Return whether a seal may write records that the logs and packs no longer have.
 

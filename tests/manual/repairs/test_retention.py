@@ -122,14 +122,14 @@ def held(tmp_path):
 
 def test_the_command_line_reports_a_delayed_deletion_and_its_advice_keeps_the_history(held):
     dry_run = held.request("PATCH", "/topics/t", {"configs": {"history.retention.ms": "1"}, "dry_run": True})
-    assert [(one["event_count"], one["due_ms"]) for one in dry_run["deletions"]] == [(10, None)]
+    assert [(one["event_count"], one["due_ms"]) for one in dry_run["deletions"]] == [(20, None)]
     assert dry_run["configs"]["history.retention.ms"] == "-1"
 
     reported = held.run("topics", "alter", "t", "--default", "history.retention.ms")
     retention = held.request("GET", "/topics/t")["retention"]
     assert [retention[one]["age_ms"] for one in ("records", "history", "next_history")] == [1, -1, 1]
     deletion = retention["pending_deletion"]
-    assert (deletion["event_count"], deletion["due_ms"]) == (10, retention["next_history_ms"])
+    assert (deletion["event_count"], deletion["due_ms"]) == (20, retention["next_history_ms"])
     metrics = held.running[0].get("/metrics", accept="text/plain").decode()
     assert float(re.search(r'history_pending_deletion_bytes{topic="t"} (.+)', metrics)[1]) == deletion["size_bytes"]
     assert re.search(r'history_limit_delayed{topic="t"} 1', metrics)

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from sharding.api.topics import Topic
 from sharding.errors import OffsetOutOfRangeError
@@ -74,6 +75,9 @@ async def test_expired_splits_are_gone_and_the_rest_keep_their_ranks(tmp_path: P
         ]
         begun = await node.node.streams.get("t").events(EventsQuery())
 
+        # The third split stays, as in a topic of data format 10.
+        record = node.node.catalog.topics[topic.topic_id.bytes]
+        node.node.catalog.topics[record.topic_id] = replace(record, expires_newest_split=False)
         clock.advance(100_001)
         await workload.append(node, topic)
         await node.settle(topic)

@@ -118,12 +118,12 @@ async def test_the_history_outlives_a_restart_and_further_changes_and_expires_af
         caplog.clear()
         assert [await expire_and_count(node), await expire_and_count(node)] == [6, 6]
         ((_, deletion),) = node.node.maintenance.forecast.list_led_pending()
-        doomed = node.services.topics.by_id[topic.topic_id.bytes].history.published[:2]
-        assert (deletion.size_bytes, deletion.event_count) == (sum(one.size_bytes for one in doomed), 4)
+        doomed = node.services.topics.by_id[topic.topic_id.bytes].history.published
+        assert (deletion.size_bytes, deletion.event_count) == (sum(one.size_bytes for one in doomed), 6)
         assert deletion.due_ms == due_ms
         assert list_warnings(caplog) == [deletion.message]
         advance(node, HOUR_MS)
-        assert await expire_and_count(node) == 2
+        assert await expire_and_count(node) == 2  # The newest split waits for the seal of its successor.
         assert not node.node.maintenance.forecast.list_led_pending()
 
 
@@ -178,13 +178,13 @@ async def test_an_older_format_rejects_the_change_until_it_decides_about_the_his
         assert not any(one.history_hold for one in node.node.catalog.topics.values())
 
 
-@pytest.mark.parametrize(("own", "lowered"), [(AGE, "retention.ms"), (SIZE, "retention.bytes")])
-async def test_a_lower_retention_does_not_hurry_the_reset_of_the_historys_own_limit(tmp_path, own, lowered):
+@pytest.mark.parametrize(("own", "lowered", "count"), [(AGE, "retention.ms", 6), (SIZE, "retention.bytes", 4)])
+async def test_a_lower_retention_does_not_hurry_the_reset_of_the_historys_own_limit(tmp_path, own, lowered, count):
     async with time_node(tmp_path, FakeClock()) as node:
         await create_old_history(node)
         await node.node.topic_admin.set_topic_configs("t", {own: "-1"})
         (deletion,) = await node.node.topic_admin.set_topic_configs("t", {own: None, lowered: "1"})
-        assert (deletion.event_count, deletion.due_ms) == (4, node.clock.now_ms() + HOLD_MS)
+        assert (deletion.event_count, deletion.due_ms) == (count, node.clock.now_ms() + HOLD_MS)
         assert await expire_and_count(node) == 6
         advance(node, HOLD_MS)
         assert await expire_and_count(node) == 2

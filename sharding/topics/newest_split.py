@@ -1,0 +1,29 @@
+"""Decides whether a topic's time limits also apply to its open and its newest sealed split. Does no I/O.
+
+Before data format 11, a quiet stream kept both forever, and its users may rely on that. The catalog therefore has a
+mark for each topic, which only a new topic or an explicit time limit sets (docs/decisions/0162).
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from .configs import DEFERRED_RETENTION, HISTORY_RETENTION, is_restoring
+
+NEWEST_EXPIRY_MIN_FORMAT: Final = 11
+TIME_LIMITS: Final = ("retention.ms", HISTORY_RETENTION)
+
+
+def expires_from_creation(configs: Mapping[str, str]) -> bool:
+    """Return the mark of a new topic. A restored topic is not new, and a copy may have a limit that a view has set."""
+    return not is_restoring(configs) and DEFERRED_RETENTION not in configs
+
+
+def expires_after_change(before: Mapping[str, str], changes: Mapping[str, str | None], *, is_marked: bool) -> bool:
+    """Return the mark after a change of settings. Replicas derive it from the log, so this rule must not change."""
+    if is_restoring(before):
+        return is_marked  # A restore ends by writing the saved limits back.
+    if any(changes.get(name) is not None for name in TIME_LIMITS):
+        return True
+    is_deferring = changes.get(DEFERRED_RETENTION) is not None and DEFERRED_RETENTION not in before
+    is_limited_by_view = is_deferring and "retention.ms" not in before
+    return is_marked and not is_limited_by_view
