@@ -28,6 +28,7 @@ SECTIONS: Mapping[str, Mapping[str, str]] = {
         "schemas": "Manage the schemas in the built-in schema registry.",
         "watermark": "Show the watermark and the partition that holds it back.",
         "splits": "List a topic's time splits, or seal the open one.",
+        "delete": "Delete the records of a time range from a topic.",
         "erase": "Erase the records with a key from all nodes.",
     },
     "Write data": {

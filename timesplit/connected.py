@@ -28,7 +28,9 @@ from gateway.http.parameters import (
     parse_events_query,
     parse_latest_query,
     parse_seal_watermark_ms,
+    parse_time_range,
 )
+from query.deletions.messages import DeletionPreview, DeletionRequest, StartedDeletion
 from query.materialized.definition.statements import is_view_statement
 from sharding.api.buffers import Ack, Flushed
 from sharding.api.consistency import ConsistencyLevel
@@ -45,6 +47,7 @@ from store.inspection.proposal import Proposal
 from store.model.schema import Schema
 
 from .clients.credentials import Credentials
+from .clients.deletions import encode_count_query
 from .clients.http_api import API, Body, BufferedResponse, HttpClient, ProblemError
 from .clients.node_rotation import NodeRotation
 from .clients.watermark_lease import make_lease_body
@@ -189,6 +192,19 @@ class _RemoteNode:
 
     def delete_topic(self, name: str) -> None:
         self._request("DELETE", _make_topic_path(name))
+
+    def count_deletion(self, topic: str, bounds: QueryParams, keys: Sequence[str | bytes] | None) -> DeletionPreview:
+        path = f"{_make_topic_path(topic)}/deletions?{encode_count_query(bounds, keys)}"
+        found = self._request("GET", path, parse=lambda: parse_time_range(bounds, wall_ms()))
+        return msgspec.json.decode(found, type=DeletionPreview)
+
+    def start_deletion(self, topic: str, request: DeletionRequest) -> StartedDeletion:
+        body = Body(msgspec.json.encode(request))
+        found = self._request("POST", f"{_make_topic_path(topic)}/deletions", body=body, is_repeatable=True)
+        return msgspec.json.decode(found, type=StartedDeletion)
+
+    def list_erasures(self, topic: str) -> list[JsonObject]:
+        return _decode_objects(self._request("GET", f"{_make_topic_path(topic)}/erasures"), "erasures")
 
     def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> tuple[list[Outcome], int]:
         return insert_uninterrupted(partial(self._insert_bodies, topic, records, ack))

@@ -22,6 +22,7 @@ from query.sql.binding.information_schema import list_change_tables, list_readab
 from query.sql.binding.result_schema import Parameters
 from query.sql.service import SqlService
 from query.sql.stages.request import name_parameters
+from query.sql.syntax.errors import DELETE_HINT
 from sharding.access.interfaces import Requester
 from sharding.api.node import NodeApi
 from store.inspection.topic_warnings import TopicWarning, warnings_metadata
@@ -127,6 +128,7 @@ class FlightSql:
             raise NotOfferedError(
                 f"{type(request).__name__} is not supported, because Flight SQL is read-only. Write records with the"
                 " Kafka or HTTP API, and change materialized views with POST /api/v1/sql or a PostgreSQL client."
+                f" {DELETE_HINT}"
             )
         handle = decode_message(StatementHandle, request.prepared_statement_handle)
         if isinstance(request, CommandPreparedStatementQuery):

@@ -5,7 +5,7 @@ from typing import Final
 
 from oscompat.pinned_paths import get_logger
 from query.sql.binding.statement import NoTableError
-from query.sql.syntax.errors import SqlEndedError, SqlMissingError
+from query.sql.syntax.errors import DELETE_HINT, SqlEndedError, SqlMissingError
 from sharding import errors as sharding
 from store import errors as store
 
@@ -14,7 +14,7 @@ from .messages import ProtocolError
 TEXT_CHARACTERS_MAX: Final = 8_000
 READ_ONLY_MESSAGE: Final = (
     "The PostgreSQL listener is read-only, apart from materialized views. Write events with a Kafka producer, the HTTP"
-    " API or `timesplit load`. Instead of an ordinary view or a temporary table, use WITH."
+    f" API or `timesplit load`. Instead of an ordinary view or a temporary table, use WITH. {DELETE_HINT}"
 )
 
 log = get_logger("timesplit")

@@ -10,7 +10,7 @@ from sharding.api.node import NodeApi
 from sharding.api.partitions import OffsetRange
 from sharding.api.time_grids import find_window_end, round_down
 from sharding.api.topics import Topic
-from sharding.topics.configs import get_config, has_events, late_policy, makes_runs
+from sharding.topics.configs import late_policy, makes_runs, may_have_late_events
 from store.model.events import TimeRange
 from store.model.ticks import LatePolicy
 from store.model.timestamps import format_timestamp_ms
@@ -75,7 +75,7 @@ def _explain_uncounted(node: NodeApi, counted: CountedRange) -> list[str]:
 
 def _explain_watermark(counted: CountedRange, now_ms: int) -> list[str]:
     configs, notices = counted.topic.configs, list[str]()
-    if _has_late_corrections(counted) and late_policy(configs) is LatePolicy.REJECT:
+    if may_have_late_events(configs) and late_policy(configs) is LatePolicy.REJECT:
         notices.append(
             "The topic has late.policy=reject, so it would reject corrected records behind its watermark. Change that"
             " setting before you load them."
@@ -116,20 +116,14 @@ async def _explain_sync(node: NodeApi, counted: CountedRange) -> list[str]:
 def list_advice(counted: CountedRange, *, has_hidden_views: bool) -> list[str]:
     """Return the sentences to show after the deletion."""
     advice = ["Earlier backups keep the records. For personal data, use `timesplit erase`."]
-    if _has_late_corrections(counted):
+    if may_have_late_events(counted.topic.configs) and not counted.topic.is_materialized:
         advice.append(
-            "Corrected records will be late. Queries include them, but cep apps need"
+            "Corrected records behind the watermark will be late. Queries include them, but cep apps need"
             " `timesplit cep backfill --include-late`."
         )
     if has_hidden_views:
         advice.append("Materialized views that you may not describe also need a refresh. Their queries get a warning.")
     return advice
-
-
-def _has_late_corrections(counted: CountedRange) -> bool:
-    configs = counted.topic.configs
-    follows_records = has_events(configs) and get_config(configs, "message.timestamp.type") == "CreateTime"
-    return follows_records and counted.watermark_ms is not None and counted.span.first_ms <= counted.watermark_ms
 
 
 def plan_refreshes(topic: str, span: TimeRange, definitions: Mapping[str, ViewDefinition]) -> dict[str, str]:

@@ -288,7 +288,9 @@ class ErasureService:
             found[digest.hex()] = replace(get(digest.hex()), is_over=False, is_unpropagated=True)
         for view in views:
             with self._translate_errors(record, view, "does not report its erasures"):
-                for one in await self._describe_all(self._cluster.get_topic(view.topic_id)):
+                in_view = await self._describe_all(self._cluster.get_topic(view.topic_id))
+                # A view's deletions and refreshes are its own, even if they have the id of one of the topic's.
+                for one in (erasure for erasure in in_view if erasure.scope is None):
                     found[one.erasure_id] = add_view_progress(get(one.erasure_id), one)
         # This follows the reports, so it covers a materialized view that was dropped before it could report.
         nodes = await self.eraser.deleted_topics.find_nodes([*map(bytes.fromhex, found)])

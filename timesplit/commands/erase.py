@@ -1,6 +1,5 @@
 """`timesplit erase`: erase the records with a key from a topic, and wait until every node has removed them."""
 
-import time
 from base64 import b64encode
 from collections import Counter
 from collections.abc import Sequence
@@ -8,14 +7,13 @@ from typing import Final, cast
 
 import click
 
+from ..clients.erasure_progress import TIMEOUT_S, is_deletion, list_unreachable, wait_for_erasures
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import RetryingClient, Row, get_rows, make_path
 from .connection_options import node_options, topic_argument
 from .tables import show_json, show_table
 from .time_options import format_timestamp
 
-POLL_INTERVAL_S: Final = 1.0
-TIMEOUT_S: Final = 3_600.0
 SHOWN_SOURCES_MAX: Final = 20
 
 
@@ -93,20 +91,18 @@ def command(
 
 def _wait(client: RetryingClient, path: str, erasure: Row, ids: Sequence[object], *, has_spellings: bool) -> Row:
     """Wait for the erasures of a key's spellings, and return their combined progress."""
-    latest, deadline = dict.fromkeys(ids, erasure), time.monotonic() + TIMEOUT_S
-    listed = get_rows(client.request_object("GET", path), "erasures")
+
+    def list_erasures() -> Sequence[Row]:
+        return get_rows(client.request_object("GET", path), "erasures")
+
+    known: dict[object, Row] = dict.fromkeys(ids, erasure)
+    listed = list_erasures()
     if has_spellings:
         # A repeated command cannot find the spellings that the first has hidden, so any open erasure may be one.
-        latest |= {one["id"]: one for one in listed if not one["is_over"] and not one.get("is_unpropagated")}
-    while True:
-        if not any(_list_unreachable(one) for one in listed if not one["is_over"]):
-            latest = {erasure_id: _mark_complete(one) for erasure_id, one in latest.items()}
-        latest |= {one["id"]: one for one in listed if one["id"] in latest}
-        unfinished = [one for one in latest.values() if not one["is_over"]]
-        if not unfinished or time.monotonic() >= deadline:
-            break
-        time.sleep(POLL_INTERVAL_S)
-        listed = get_rows(client.request_object("GET", path), "erasures")
+        open_erasures = [one for one in listed if not one["is_over"] and not is_deletion(one)]
+        known |= {one["id"]: one for one in open_erasures if not one.get("is_unpropagated")}
+    latest = wait_for_erasures(list_erasures, known, listed, timeout_s=TIMEOUT_S)
+    unfinished = [one for one in latest.values() if not one["is_over"]]
     counts = Counter[object]()
     for erasure_id in {*ids}:
         counts.update({one["node_id"]: cast("int", one["found"]) for one in get_rows(latest[erasure_id], "nodes")})
@@ -115,16 +111,10 @@ def _wait(client: RetryingClient, path: str, erasure: Row, ids: Sequence[object]
     return {**erasure, **latest[erasure["id"]], "is_over": not unfinished, "nodes": nodes}
 
 
-def _mark_complete(erasure: Row) -> Row:
-    """Mark an erasure as complete. This is for erasures that no node lists any more."""
-    nodes: list[Row] = [{**one, "left": ()} for one in get_rows(erasure, "nodes")]
-    return {**erasure, "is_over": True, "nodes": nodes}
-
-
 def _show(topic: str, erasure: Row, *, is_searched: bool) -> None:
     nodes = get_rows(erasure, "nodes")
     show_table([{"node": one["node_id"], "found": one["found"], "left": _format_remaining(one)} for one in nodes])
-    unreachable = ", ".join(map(str, _list_unreachable(erasure)))
+    unreachable = ", ".join(map(str, list_unreachable(erasure)))
     if not is_searched:
         click.echo(f"Only the records whose key is exactly this text are hidden in {topic}.")
     elif not erasure["is_over"]:
@@ -226,10 +216,6 @@ def _show_sources(topic: str, sources: Sequence[Row]) -> None:
         " those edges to remove their own copies. If they have records of the key with later timestamps, erase here"
         f" again, once `timesplit sources {topic}` shows watermarks after the key's last record."
     )
-
-
-def _list_unreachable(erasure: Row) -> list[object]:
-    return [one["node_id"] for one in get_rows(erasure, "nodes") if not one["is_live"]]
 
 
 def _format_remaining(node: Row) -> str:

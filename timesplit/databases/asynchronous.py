@@ -108,6 +108,7 @@ class AsyncDatabase:
     alter_topic = _to_async(Database.alter_topic)
     propose = _to_async(Database.propose)
     delete_topic = _to_async(Database.delete_topic)
+    delete = _to_async(Database.delete)
     insert = _to_async(Database.insert)
     flush = _to_async(Database.flush)
     events = _to_async(Database.events)

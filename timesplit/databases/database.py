@@ -36,6 +36,7 @@ from ..clients.errors import end_sentence
 from ..clients.retry import RETRY_TIMEOUT_S
 from ..errors import InsertError, InvalidArgumentError, RecordsLostError, TimesplitError
 from ..wall_clock import wall_ms
+from .deletions import DeletionNode, DeletionResult, Keys, finish_run, list_keys, make_result, prepare_run
 from .frame_schemas import SchemaArgument, read_schema_argument
 from .hints import add_hint, suggest_attributes, suggest_local_tables
 from .insert_lease import acquire_lease, is_sorted
@@ -83,7 +84,7 @@ Names = str | Sequence[str]
 TIME_CHECKS_MAX: Final = 10_000
 
 
-class DatabaseNode(InsertNode, Protocol):
+class DatabaseNode(InsertNode, DeletionNode, Protocol):
     """The embedded or remote node behind a `Database`. It is thread-safe, and queries take HTTP API parameters."""
 
     @property
@@ -299,6 +300,40 @@ class Database:
         self._node.delete_topic(_check_topic_name(name))
         self._time_checks.clear()
         self._lossy_attributes.forget(name)
+
+    def delete(  # noqa: PLR0913 - one parameter per option
+        self,
+        topic: str,
+        start: TimeArgument,
+        end: TimeArgument,
+        key: Keys | None = None,
+        *,
+        dry_run: bool = False,
+        wait: bool = True,
+        timeout_s: float = 600.0,
+    ) -> DeletionResult:
+        """Delete the records with a timestamp in [start, end), and return their count.
+
+            database.delete("sensors", "2026-01-06", "2026-01-07", key="pump-7")
+
+        - `key` is one key or a list. Text also matches Avro, Protobuf and JSON keys, and bytes match exactly.
+        - With `dry_run`, the records are only counted.
+        - The records are hidden when this returns. With `wait`, it also waits up to `timeout_s` until they have left
+          the disks, which the result's `is_over` reports. A large range is deleted in parts, each with such a wait.
+
+        The call retries after a failure, and never deletes records that have arrived since its count. A second call
+        does delete those. Each of the result's `notices` is also issued as a DataWarning.
+
+        Raises InvalidArgumentError, UnknownTopicError, InvalidRequestError if the topic or the size does not allow the
+        deletion, or TimedOutError if it has stopped between two parts.
+        """
+        bounds = {"from": format_time_argument("start", start), "to": format_time_argument("end", end)}
+        preview = self._node.count_deletion(_check_topic_name(topic), bounds, list_keys(key))
+        issue_insert_warnings(preview.notices)
+        run = prepare_run(self._node, topic, preview)
+        if not dry_run:
+            finish_run(run, should_wait=wait, timeout_s=timeout_s)
+        return make_result(run, is_dry_run=dry_run)
 
     def insert(
         self, topic: str, records: Records, *, time: str | None = None, key: str | None = None, ack: Ack = "quorum"

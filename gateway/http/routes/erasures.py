@@ -13,7 +13,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sharding.api.erasures import ErasureDescription, ErasuresApi
+from sharding.api.erasures import ErasuresApi
 from sharding.api.mirrors import MirrorsApi
 from sharding.api.topics import TopicsApi
 
@@ -21,6 +21,7 @@ from ...registry.key_erasure import KeyEraser
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..body_parts import BodyParts
+from ..erasure_json import erasure_to_json
 from ..problems import HttpError
 from ..request_access import get_request_access
 from ..response_models import ErasuresAnswer, StartedErasure
@@ -92,13 +93,13 @@ class ErasureEndpoints:
             "materialized_views": views,
         }
         present = {name: value for name, value in optional.items() if value}
-        return JSONResponse({**_erasure_json(found), "lagging_sources": sources, **present}, 202)
+        return JSONResponse({**erasure_to_json(found), "lagging_sources": sources, **present}, 202)
 
     @ApiRoute("GET /topics/{topic}/erasures", Needs.DESCRIBE_TOPIC, ErasuresAnswer)
     async def list_erasures(self, request: Request) -> Response:
         """Get the progress of a topic's erasures and deletions."""
         found = await self.erasures.list_erasures(request.path_params["topic"])
-        return JSONResponse({"erasures": [_erasure_json(one) for one in found]})
+        return JSONResponse({"erasures": [erasure_to_json(one) for one in found]})
 
 
 def _parse_key(body: ErasureWanted) -> bytes:
@@ -111,25 +112,3 @@ def _parse_key(body: ErasureWanted) -> bytes:
         except ValueError as error:
             raise HttpError(400, f"key_base64: {error}") from error
     raise HttpError(400, "Specify exactly one of `key` (text) and `key_base64`.")
-
-
-def _erasure_json(erasure: ErasureDescription) -> dict[str, object]:
-    """Convert an erasure to JSON.
-
-    `left` lists what a node still has to erase. An end offset is null if no replica of that partition responds.
-    """
-    ends = erasure.end_offsets
-    return {
-        "id": erasure.erasure_id,
-        "is_over": erasure.is_over,
-        "end_offsets": [ends.get(partition) for partition in range(1 + max(ends, default=-1))],
-        "nodes": [
-            {"node_id": one.node_id, "is_live": one.is_live, "found": one.found, "left": list(one.left)}
-            for one in erasure.nodes
-        ],
-        "versioned_objects": list(erasure.versioned_objects),
-        "unknown_object_count": erasure.unknown_object_count,
-        "unsearched_file_count": erasure.unsearched_file_count,
-        **({"is_unpropagated": True} if erasure.is_unpropagated else {}),
-        **({} if erasure.scope is None else {"from_ms": erasure.scope.first_ms, "to_ms": erasure.scope.end_ms}),
-    }

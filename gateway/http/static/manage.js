@@ -1,4 +1,4 @@
-// The Manage screen: a topic's settings, attributes and partitions, producing a record, and deletion.
+// The Manage screen: a topic's settings, attributes and partitions, producing a record, and deleting records or the topic.
 
 import { updateView, view } from "./url_state.js";
 import { callApi } from "./api.js";
@@ -6,6 +6,7 @@ import { confirmAction } from "./confirm.js";
 import { announce, make, render, toggleGroup } from "./dom.js";
 import { pluralize } from "./format.js";
 import { openAttributes } from "./manage_attributes.js";
+import { openDeletion } from "./manage_deletion.js";
 import { openPartitions } from "./manage_partitions.js";
 import { openProducer } from "./manage_producer.js";
 import { openSettings } from "./manage_settings.js";
@@ -17,7 +18,7 @@ import { isInternal } from "./topic_names.js";
 export const isCatalogOnly = true;
 
 /** Each function returns {node, refresh(context)} for one topic. */
-const PARTS = { settings: ["Settings", openSettings], attributes: ["Attributes", openAttributes], partitions: ["Partitions", openPartitions], produce: ["Produce", openProducer] };
+const PARTS = { settings: ["Settings", openSettings], attributes: ["Attributes", openAttributes], partitions: ["Partitions", openPartitions], produce: ["Produce", openProducer], deletion: ["Delete records", openDeletion] };
 
 async function deleteTopic({ topic, path, count }) {
   const inLog = hasAllOffsets(topic) ? ` The log has ${formatCount(count)} in ${pluralize(topic.partitions, "partition")}.` : "";

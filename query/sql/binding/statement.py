@@ -17,6 +17,7 @@ from store.errors import InvalidQueryError
 
 from ..syntax.constant_times import StatementInputs, read_text
 from ..syntax.cte_scopes import table_references
+from ..syntax.errors import DELETE_HINT
 from ..syntax.expressions import make_cast, make_string
 from ..syntax.lexer import iter_tokens
 from ..syntax.syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
@@ -45,6 +46,7 @@ PARTS_MAX: Final = 3
 """The maximum number of parts in a table name: catalog, schema and table."""
 _VIEW_STATEMENT: Final = re.compile(r"\b(create|replace|drop|alter|refresh)\s+materialized\s+view\b", re.IGNORECASE)
 _INDEX_STATEMENT: Final = re.compile(r"\b(create|unique|drop)\s+index\b", re.IGNORECASE)
+_DELETE_STATEMENT: Final = re.compile(r"\bdelete\s+from\b", re.IGNORECASE)
 _QUOTING_HINT: Final = "put a name in double quotes if it contains a dash or is a SQL keyword"
 _HINTS: Final = (
     (re.compile(r"(?i)\?[|&]?\s*(?:'\w|'\{|array\b)"), "to test for a JSON key, write json_exists(doc, 'key')"),
@@ -211,6 +213,8 @@ def _validate_tree(tree: Json, text: str) -> Json:
             )
             if _INDEX_STATEMENT.search(text):
                 message += " To set a topic's indexes, run `timesplit topics alter TOPIC --indexes NAME,NAME`."
+            if _DELETE_STATEMENT.search(text):
+                message += f" {DELETE_HINT}"
         elif message.startswith("syntax error"):
             message += f"; {next((hint for pattern, hint in _HINTS if pattern.search(text)), _QUOTING_HINT)}"
         raise InvalidQueryError(message)
@@ -244,9 +248,9 @@ def _shorten_column(node: Json, paths: AbstractSet[Path]) -> None:
 
 def _check_read_only(node: Json) -> None:
     if "cte_map" in node and (kind := get_text(node, "type")) not in QUERY_NODES:
-        raise InvalidQueryError(
-            f"{kind.partition('_')[0]} is not allowed in WITH, because SQL is read-only. Use SELECT."
-        )
+        action = kind.partition("_")[0]
+        advice = DELETE_HINT if action == "DELETE" else "Use SELECT."
+        raise InvalidQueryError(f"{action} is not allowed in WITH, because SQL is read-only. {advice}")
 
 
 def _check_functions(node: Json) -> None:

@@ -9,6 +9,7 @@ from oscompat.pinned_paths import RealPathError
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.extras import describe_extra
 
+DELETE_HINT: Final = "To delete the records of a time range, run `timesplit delete TOPIC --from TIME --to TIME`."
 MORE_MEMORY: Final = "raise sql_memory_bytes, and memory_bytes_max to at least four times that"
 
 

@@ -35,6 +35,7 @@ ONLINE = """
     watermark trades
     export iceberg trades --data {folder}/edge/node1 --catalog {folder}/iceberg
     erase trades --key nobody --no-wait
+    delete trades --from 2026-01-06 --to 2026-01-07 --key nobody --yes
     backup {folder}/backup metrics --access
     backup {folder}/backup --list
     backup {folder}/backup --verify

@@ -18,7 +18,7 @@ INTERVALS = {
     "sharding.streams.runs.expiry.CHECK_S": 1.0,
     "sharding.streams.runs.merger.CHECK_S": 2.0,
     "sharding.streams.runs.merger.RETRY_MS": 2_000,
-    "timesplit.commands.erase.POLL_INTERVAL_S": 0.2,
+    "timesplit.clients.erasure_progress.POLL_INTERVAL_S": 0.2,
 }
 
 
