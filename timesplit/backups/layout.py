@@ -15,7 +15,8 @@ Format 1 has no labels in its file names, no hidden events, no `SavedHistory`, a
 order of views. It is still written for clusters below data format 7. A topic keeps that form until it is saved again.
 Format 3 adds sources. Only a backup that has some uses it, so that no older release restores it without them.
 Format 4 is written from data format 8 on. Older releases would ignore its ledgers, and delete its earlier generations.
-Format 5 adds `deletions`. Only a backup that has had some uses it, so that no older release restores deleted records.
+Format 5 adds `deletions`, and the marks that they leave in materialized views. Only a backup that has had some uses it,
+so that no older release restores deleted records, or their results without a warning.
 
 A file gets its final name once it is complete and durable, and is never changed. A backup adds files and then replaces
 `backup.json` atomically. Until then the previous backup remains valid, with all of its files. Files that

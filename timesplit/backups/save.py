@@ -253,7 +253,8 @@ class _BackupJob:
 
     def _choose_format(self, topics: Sequence[SavedTopic]) -> int:
         """Return a format that the release of the cluster can restore."""
-        if any(topic.deletions for topic in topics):
+        has_outdated_rows = any(topic.materialized and topic.materialized.position.outdated for topic in topics)
+        if has_outdated_rows or any(topic.deletions for topic in topics):
             return DELETIONS_FORMAT
         if self._data_format >= LEDGER_MIN_FORMAT:
             return LEDGERS_FORMAT

@@ -4,14 +4,19 @@ import asyncio
 import os
 import subprocess
 import sys
+from contextlib import nullcontext
+from unittest.mock import AsyncMock
 
 import pytest
 
 from sharding.erasure.service import ErasureService
+from sharding.services.materialized_views import MaterializedViewStore
 from store.model.events import Record, TimeRange
 from tests.support.backup_nodes import backup_nodes
 from tests.support.last_release import export_last_release
 from tests.support.range_deletions import delete_range
+from tests.support.services import pause_service, paused_service
+from tests.support.view_node import START_MS, SUMS
 from timesplit.backups import deletions, save
 from timesplit.backups.layout import DELETIONS_FORMAT, LEDGERS_FORMAT, read_backup
 from timesplit.backups.save import ATTEMPTS_MAX, IncompleteBackupError
@@ -20,7 +25,7 @@ from timesplit.clients.node_client import ClientError
 from timesplit.commands import backup
 
 from .test_generations import ADA, STREAM, T0, create, erase, find_erased, read
-from .test_materialized import advance, cluster
+from .test_materialized import advance, cluster, roll_back
 
 SPAN = TimeRange(first_ms=T0 + 1, end_ms=T0 + 3)
 ORIGINAL = {0: "a", 1: "b", 2: "c", 3: "d"}
@@ -184,6 +189,50 @@ async def test_a_deletion_after_the_last_cut_is_saved_wholly_with_a_warning(tmp_
         assert await read(nodes, "copy") == {0: "a", 3: "d"}
 
 
+async def correct_event(one):
+    """Replace the event at 100 ms, which the view has summed up, with one that has the value 5."""
+    await delete_range(one.node, "t", START_MS, START_MS + 1_000)
+    await one.write((100, 5))
+
+
+async def test_a_restored_view_warns_only_if_its_generation_precedes_the_refresh(tmp_path):
+    async with cluster(tmp_path, SUMS) as (nodes, one):
+        await nodes.backup()
+        await correct_event(one)
+        await nodes.backup()
+        await one.refresh(0, 1_000)
+        await wait_until_removed(nodes, "v")
+        await nodes.backup()
+        for generation, total, is_outdated in (1, 1, False), (2, 1, True), (3, 5, False):
+            await roll_back(nodes, "vt", generation=generation)
+            await one.define(SUMS)
+            await one.catch_up()
+            assert await one.rows() == [(0, total)]
+            assert ("REFRESH" in str(await one.list_warnings())) == is_outdated
+
+
+async def test_a_view_with_outdated_rows_needs_the_new_format_even_without_its_source(tmp_path):
+    async with cluster(tmp_path, SUMS) as (nodes, one):
+        await correct_event(one)
+        assert (await nodes.backup("v")).format == DELETIONS_FORMAT
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+async def test_a_refresh_after_the_cut_never_leaves_a_generation_without_rows(tmp_path, monkeypatch, is_recorded):
+    monkeypatch.setattr(deletions, "RECORDING_TIMEOUT_S", 0)
+    if not is_recorded:
+        monkeypatch.setattr(MaterializedViewStore, "record_refreshes", AsyncMock())
+        await pause_service("erase")
+    async with cluster(tmp_path, SUMS) as (nodes, one):
+        await nodes.backup()
+        await correct_event(one)
+        run_after_cuts(monkeypatch, "v", lambda: one.refresh(0, 1_000), 1)
+        with nullcontext() if is_recorded else pytest.raises(IncompleteBackupError, match="waiting for a deletion"):
+            await nodes.backup()
+        assert (await nodes.restore("v", "copy")).record_count == 1
+        assert await one.rows(name="copy") == [(0, 5 if is_recorded else 1)]
+
+
 async def test_a_view_that_loses_rows_after_every_cut_keeps_its_last_saved_state(tmp_path, monkeypatch):
     async with cluster(tmp_path) as (nodes, one):
         await nodes.backup()
@@ -204,12 +253,12 @@ async def test_a_topic_is_not_saved_while_it_hides_records_that_its_ledger_does_
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", *ORIGINAL.values())
         await nodes.backup()
-        service, record = nodes.node(1).erasures, ErasureService._record
+        record = ErasureService._record
 
         async def record_only_announcements(self, topic_id, entries):
             await record(self, topic_id, [entry for entry in entries if not entry.end_offsets])
 
-        async with service.eraser._pass_lock:
+        async with paused_service("erase"):
             with monkeypatch.context() as patch:
                 patch.setattr(ErasureService, "_record", record_only_announcements)
                 await correct(nodes, "t")
