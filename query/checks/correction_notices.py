@@ -17,18 +17,17 @@ from sharding.api.streams import StreamApi
 from sharding.api.topics import Topic
 from sharding.errors import ShardingError
 from sharding.services.stream_access import open_stream
+from sharding.streams.deletion_marks import format_refresh
 from store.errors import StoreError
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
-from store.model.events import TimeRange
+from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.queries import EventsQuery
 from store.model.timestamps import format_timestamp_ms
 
 OUTDATED: Final = "a deleted or refreshed time range was written again after newer records"
 SAMPLED_RECORDS_MAX: Final = 50_000
 """The notice reads this many keys in the range and after it, so that its cost does not follow the topic's history."""
-PRESENT: Final = "9999-01-01T00:00:00Z"
-"""A refresh ends at the view's newest rows. A time from the message would be too early once the view has more."""
 
 
 class _NewerRecords(Enum):
@@ -49,14 +48,15 @@ def describe_remedy(topic: Topic, first_ms: int) -> str:
 
     All records from then on must be written again. An earlier end would make other keys outdated.
     """
-    first = format_timestamp_ms(first_ms)
     newest = f'SELECT DISTINCT ON (_key) * FROM "{topic.name}" ORDER BY _key, _ts DESC, _offset DESC'  # noqa: S608
     if topic.is_materialized:
-        repair = f"run REFRESH MATERIALIZED VIEW \"{topic.name}\" FROM '{first}' TO '{PRESENT}'."
+        # A refresh stops at the newest rows. The present time would be too early once the view has written more.
+        repair = f"run {format_refresh(topic.name, first_ms, TIMESTAMP_MS_MAX)}."
     else:
         repair = (
-            "produce each key's newest record again. If a duplicate would be counted twice, instead delete all records"
-            f" from {first} on, and load them again in time order."
+            "produce each key's newest record again. If a duplicate would be counted twice, and you have a copy of the"
+            f" data, instead delete all records from {format_timestamp_ms(first_ms)} on, and load them again in time"
+            " order."
         )
     return (
         f"A key's next record repairs its row. To repair the rows at once, {repair} This statement always returns the"

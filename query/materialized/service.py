@@ -33,6 +33,7 @@ from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 
+from ..checks.correction_notices import list_correction_notices
 from ..sql.binding.postgres.dialect import PostgresDialect
 from ..sql.binding.table_names import TableResolver
 from ..sql.service import SqlService
@@ -245,7 +246,13 @@ class MaterializedViews:
             )
         if result.span.is_empty:
             return []
-        return list_outdated_dependents(self._node, name, result.span, requester)
+
+        def may_describe(other: str) -> bool:
+            access = self._node.access
+            return requester is None or access.is_allowed(requester, Operation.DESCRIBE, ResourceType.TOPIC, other)
+
+        notices = list_outdated_dependents(self._node, name, result.span, requester)
+        return notices + await list_correction_notices(self._node, view, result.span, None, may_describe)
 
     def _authorize(self, requester: Requester | None, name: str, *operations: Operation) -> None:
         """As for other topics, `Create` and `Delete` may also be granted on the cluster."""

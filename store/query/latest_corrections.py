@@ -58,9 +58,9 @@ class DeletedRanges:
     def select_suspects(self, rows: Rows) -> Rows:
         """Return each key's last record if it is in any range. `rows` has all last records of its keys."""
         inside = rows.compress(self._for_some_key.covers(rows["place"]["time_ms"]))
-        if not len(inside):
+        if not len(inside) or not rows["is_conflict"].any():
             return inside
-        # A key may have a newer last record in another partition.
+        # Some keys are in several partitions, and may have a newer last record in another one.
         rivals = rows.compress(np.isin(rows["high"], inside["high"]))
         reserve_memory(SORTED_COPIES * rivals.nbytes)
         last = select_newest(rivals)

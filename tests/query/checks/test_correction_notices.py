@@ -1,11 +1,13 @@
-"""A correction of a lookup table is announced in advance, and marks the rows that join its old values."""
+"""A correction's effect on `__latest` is announced with a remedy, and marks the rows that join the old values."""
 
+import re
 from contextlib import AsyncExitStack
 
 import pytest
 
 from query.checks import correction_notices
 from query.checks.correction_notices import list_correction_notices
+from query.deletions.service import DeletionService
 from sharding.api.erasures import Deletion
 from sharding.api.topics import NewTopic
 from store.model.events import TimeRange
@@ -20,6 +22,7 @@ from tests.support.view_node import START_MS, serve_views, view_node
 pytestmark = pytest.mark.virtual_time
 
 FIRST_10_MS = TimeRange(first_ms=START_MS, end_ms=START_MS + 10)
+KEYED_SUMS = "SELECT time_bucket(INTERVAL 1 second, _ts) AS began, _key, sum(n) AS n FROM t GROUP BY ALL"
 
 
 async def list_messages(one, keys=None, may_describe=lambda _: True):
@@ -78,6 +81,51 @@ async def test_only_the_rows_between_a_correction_and_its_remedy_are_marked(tmp_
         assert names == ["new", "new", "corrected", "new"]
         texts = [f"SELECT name FROM v WHERE _ts = epoch_ms({START_MS + 1_000 * second})" for second in range(4)]
         assert [await list_codes(one, text) for text in texts] == [[], [], ["view_faulty_input"], []]
+        await one.refresh(2_000, 3_000)
+        assert ({name for _, name in await one.rows("name")}, await one.list_warnings("v")) == ({"new"}, [])
+
+
+async def test_the_count_of_a_deletion_has_the_notices(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.create_source("z", ZONES)
+        await put(one, {1: "spoiled"})
+        await put(one, {1: "new"}, ms=20)
+        await one.define(NAMES)
+        preview = await DeletionService(one.node, None).count("z", FIRST_10_MS, None)
+        messages = await list_messages(one)
+        assert (len(messages), {*messages.values()} <= {*preview.notices}) == (2, True)
+
+
+@pytest.mark.parametrize("adviser", ["notice", "warning"])
+@pytest.mark.parametrize("query", [KEYED_SUMS, "SELECT _ts, _key, n FROM t"], ids=["windows", "rows"])
+async def test_the_statement_that_follows_a_refresh_repairs_a_view_that_has_moved_on(tmp_path, query, adviser):
+    async def add_second(second, keys):
+        await one.write(*((1_000 * second, {"s": key, "n": second}) for key in keys))
+        await one.close_before(1_000 * second + 1_000)
+        await one.catch_up()
+
+    async def read_latest():
+        return await one.query("SELECT _key, n FROM v.__latest ORDER BY 1")
+
+    async with view_node(tmp_path) as one:
+        await one.define(query)
+        await one.create_source("orders")
+        await one.define('SELECT o._ts, v.n FROM orders o JOIN "v.__latest" v USING (_key)', "joined")
+        for second, keys in enumerate(["abcd", "abc", "bc", "c"]):
+            await add_second(second, keys)
+        notices = {notice.code: notice for notice in await one.refresh(0, 1_000)}
+        warning = await find_warning(one.sql, "SELECT n FROM v.__latest")
+        assert (warning.count, await read_latest()) == (3, [(b"a", 0), (b"b", 0), (b"c", 0), (b"d", 0)])
+        assert "'joined'" in notices["corrected_lookup_table"].message
+
+        await add_second(4, "c")
+        before = sorted(await one.rows("_key, n"))
+        message = warning.message if adviser == "warning" else notices["outdated_keys"].message
+        result = await one.execute(re.search(r"REFRESH MATERIALIZED VIEW .*? TO '.*?'", message)[0])
+        assert "outdated_keys" not in [notice.code for notice in result]
+        assert await read_latest() == [(b"a", 1), (b"b", 2), (b"c", 4), (b"d", 0)]
+        assert sorted(await one.rows("_key, n")) == before
+        assert await find_warning(one.sql, "SELECT n FROM v.__latest") is None
 
 
 async def test_a_spread_stream_warns_on_each_node_and_is_not_read_again(tmp_path, monkeypatch):

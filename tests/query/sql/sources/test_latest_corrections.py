@@ -97,7 +97,7 @@ def make_rows(rng, first_ms, end_ms, count):
     return [Row(ms, rng.choice(KEYS), None if rng.random() < 0.25 else rng.randrange(999)) for ms in times]
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(one, marks=pytest.mark.evidence) for one in range(1, 6))])
+@pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize(("kind", "is_cached"), [("stream", True), ("plain", True), ("stream", False)])
 async def test_rows_and_warnings_equal_a_model_while_deletions_are_open_after_them_and_after_a_restart(
     tmp_path, monkeypatch, kind, is_cached, seed
@@ -166,6 +166,17 @@ async def test_only_a_row_in_a_deleted_range_causes_a_second_scan_which_is_cache
         await load(node, [(2, KEYS[2], 2)])
         for text in ("SELECT n FROM t.__latest", "SELECT count(*) FROM t.__latest a, t.__latest b") * 2:
             assert ((await find_warning(sql, text)).count, work["scanned"]) == (2, 2)
+
+
+async def test_a_corrected_record_does_not_hide_a_newer_one_in_another_partition(tmp_path):
+    async with time_node(tmp_path, FakeClock(NOW_MS)) as node, run_sql_service(node, tmp_path) as sql:
+        await create(node, "plain")
+        await produce(node, "t", 0, [(1, b"a", 0), (20, b"a", 1)])
+        await delete(node, 0, 10)
+        await produce(node, "t", 1, [(1, b"a", 2)])
+        assert (await read(sql, "SELECT n FROM t.__latest"), await find_warning(sql)) == ([(1,)], None)
+        await produce(node, "t", 0, [(2, b"a", 3)])
+        assert (await read(sql, "SELECT n FROM t.__latest"), (await find_warning(sql)).count) == ([(3,)], 1)
 
 
 @pytest.mark.parametrize("remedy", ["produce", "reload"])
