@@ -1,6 +1,7 @@
 """Shards forget the write splits of published runs, and keep what retention, views and producers need."""
 
 import pytest
+from msgspec.structs import replace
 
 from sharding.api.topics import NewTopic
 from sharding.cluster.format_version import FormatVersion
@@ -59,6 +60,9 @@ async def test_old_events_expire_by_the_closing_time_of_their_forgotten_split(tm
             await node.append(topic, 0, [1_000 * (number + 1)])
             await node.seal(topic)
         await wait_for_splits(node, topic, 3, 4)
+        # The newest split stays, as in a topic of data format 10.
+        record = node.node.catalog.topics[topic.topic_id.bytes]
+        node.node.catalog.topics[record.topic_id] = replace(record, expires_newest_split=False)
         first = list_chains(node, topic)[0]
         for kept in ([0, 1, 2], [1, 2], []):
             await node.services.expiry.check()
