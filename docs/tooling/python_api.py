@@ -35,6 +35,7 @@ from sharding.api.topics import Topic
 from sharding.services.inserts import Buffered, Stored
 from store.inspection.proposal import Proposal, ProposedAttribute, ProposedIndex, ProposedTime
 from timesplit.databases.asynchronous import DatabaseOpener, WriterOpener
+from timesplit.databases.deletions import DeletionResult
 
 PAGE = Path(__file__).parents[1] / "reference" / "python-api.md"
 WIDTH = 88
@@ -53,7 +54,7 @@ and `ArrowSource` and `ArrowSchema` are any table and schema that can be exporte
 
 # Classes that users receive but do not import. Those of the first two lists are shown with their fields.
 DATABASE_RESULTS = (
-    *(Topic, Stored, Buffered, Flushed, Loss, SplitDescription),
+    *(Topic, Stored, Buffered, Flushed, Loss, SplitDescription, DeletionResult),
     *(Proposal, ProposedAttribute, ProposedIndex, ProposedTime),
     *(WatermarkDescription, PartitionEnd, BlockingTransaction, RecoveryHold),
     *(SyncStatus, OutboundStatus, Destination, SyncProblem, Gap),

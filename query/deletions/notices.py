@@ -1,25 +1,22 @@
 """What a user should know before and after a deletion, and the statements that correct the materialized views."""
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sharding.api.materialized import QueryKind, ViewDefinition
+from sharding.api.materialized import Ranges, ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.partitions import OffsetRange
-from sharding.api.time_grids import find_window_end, round_down
 from sharding.api.topics import Topic
+from sharding.streams.deletion_marks import find_affected, format_refresh
 from sharding.topics.configs import late_policy, makes_runs, may_have_late_events
 from store.model.events import TimeRange
 from store.model.ticks import LatePolicy
 from store.model.timestamps import format_timestamp_ms
 
 from ..checks.correction_notices import list_correction_notices
-from ..sql.syntax.quoting import quote_literal, quote_name
 
 SHOWN_EDGES_MAX: Final = 10
-_PLAIN_NAME: Final = re.compile(r"[a-z_][a-z0-9_]*")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,25 +126,14 @@ def list_advice(counted: CountedRange, *, has_hidden_views: bool) -> list[str]:
 def plan_refreshes(topic: str, span: TimeRange, definitions: Mapping[str, ViewDefinition]) -> dict[str, str]:
     """Return a statement for each materialized view that builds on a topic, after that of the view's source."""
     statements: dict[str, str] = {}
-    changed = {topic: span}
+    changed: dict[str, Ranges] = {topic: ((span.first_ms, span.end_ms),)}
     while changed:
-        sources, changed = changed, dict[str, TimeRange]()
+        sources, changed = changed, dict[str, Ranges]()
         for name, definition in definitions.items():
-            if definition.source in sources and name not in statements:
-                changed[name] = _find_changed_rows(definition, sources[definition.source])
-                statements[name] = _format_refresh(name, changed[name])
+            if definition.source not in sources or name in statements:
+                continue
+            affected = find_affected(definition.query, sources[definition.source])
+            if affected:
+                changed[name] = affected
+                statements[name] = format_refresh(name, affected[0][0], affected[-1][1])
     return statements
-
-
-def _find_changed_rows(definition: ViewDefinition, span: TimeRange) -> TimeRange:
-    query = definition.query
-    if query.kind is QueryKind.ROW:
-        return span
-    end_ms = find_window_end(query.grid, span.end_ms - 1 + query.lookback_ms)
-    return TimeRange(first_ms=round_down(query.grid, span.first_ms), end_ms=end_ms)
-
-
-def _format_refresh(name: str, span: TimeRange) -> str:
-    written = name if _PLAIN_NAME.fullmatch(name) else quote_name(name)
-    first, end = (quote_literal(format_timestamp_ms(time_ms)) for time_ms in (span.first_ms, span.end_ms))
-    return f"REFRESH MATERIALIZED VIEW {written} FROM {first} TO {end}"

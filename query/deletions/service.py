@@ -207,7 +207,6 @@ class DeletionService:
         splits: Sequence[SplitPlaceholders],
         reports: Sequence[ErasureDescription],
     ) -> None:
-        # A request that has failed halfway must not wait for itself.
         own_ids = {entry.digest.hex() for entry in self._list_own_entries(topic, request)}
         others = [report for report in reports if report.erasure_id not in own_ids]
         open_count = sum(not report.is_over or report.awaits_unreachable for report in others)
@@ -218,9 +217,10 @@ class DeletionService:
             )
         if not _has_limits(topic, splits):
             return
-        open_ids = {report.erasure_id for report in others if not report.is_over}
         entries = self._node.erasures.list_deletions(topic.topic_id.bytes)
-        open_entries = [entry for entry in entries if entry.digest.hex() in open_ids]
+        # An attempt that has failed halfway has left its entry without ends. Its retry must not wait for it.
+        entries = [entry for entry in entries if entry.end_offsets or entry.digest.hex() not in own_ids]
+        open_entries = _select_open(entries, reports)
         open_events = OpenEvents(
             total_count=sum(entry.record_count for entry in open_entries),
             keyed_count=sum(entry.record_count for entry in open_entries if entry.to_erasure(0).has_key),
@@ -233,9 +233,10 @@ class DeletionService:
     ) -> None:
         """Delete what has matched. Also complete an earlier attempt that failed after it had hidden its records."""
         hidden_ends = {report.erasure_id: report.end_offsets for report in reports}
+        own_entries = self._list_own_entries(topic, request)
         interrupted = [
             entry.to_erasure(0)
-            for entry in self._list_own_entries(topic, request)
+            for entry in own_entries
             if any(
                 end > entry.to_erasure(partition).end_offset
                 for partition, end in hidden_ends.get(entry.digest.hex(), {}).items()
@@ -246,12 +247,14 @@ class DeletionService:
         keys = request.keys_base64
         if keys is not None:
             keys = [key for key in keys if key in tally.found_keys or any(one.covers_key(key) for one in interrupted)]
+        # The new count replaces that of an open deletion with the same range and key.
+        extended = [entry for entry in _select_open(own_entries, reports) if entry.end_offsets]
         deletion = Deletion(
             topic_id=topic.topic_id.bytes,
             span=request.span,
             keys=keys,
             end_offsets=request.end_offsets,
-            record_count=tally.count,
+            record_count=tally.count + sum(entry.record_count for entry in extended),
         )
         await self._node.erasures.delete_range(topic.name, deletion)
 
@@ -272,8 +275,13 @@ async def _add_events(tally: DeletionTally, reading: _Reading) -> None:
             await run_slow_work(tally.add, batch)
 
 
+def _select_open(entries: Sequence[LedgerEntry], reports: Sequence[ErasureDescription]) -> list[LedgerEntry]:
+    open_ids = {report.erasure_id for report in reports if not report.is_over}
+    return [entry for entry in entries if entry.digest.hex() in open_ids]
+
+
 def _has_limits(topic: Topic, splits: Sequence[SplitPlaceholders]) -> bool:
-    """A plain topic has splits too, once it was sealed by hand."""
+    """Return whether deleted events leave placeholders, as they also do in a plain topic that was sealed by hand."""
     return makes_runs(topic.configs) or bool(splits)
 
 

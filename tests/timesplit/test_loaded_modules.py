@@ -19,6 +19,7 @@ CLIENT_MODULES = (
     "gateway.http.part_sizes",
     "gateway.http.problems",
     "oscompat",
+    "query.deletions.messages",
     "query.materialized.definition.statements",
     "query.number_texts",
     "query.patterns.errors",

@@ -70,7 +70,7 @@ def test_documented_requests_are_accepted() -> None:
         # The fake node does not support SQL.
         for missing in set(needed) - {"q"}:
             given = {"from": "0", "every": "1h", "by": "x", "partition": "0", "offset": "0", "end": "1"}
-            given |= {"producer": "{}", "number": "0"}
+            given |= {"producer": "{}", "number": "0", "to": "1"}
             query = "&".join(f"{one}={given[one]}" for one in needed if one != missing)
             assert_problem(
                 get(path, query)

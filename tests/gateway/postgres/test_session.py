@@ -94,6 +94,7 @@ async def test_psycopg_runs_the_same_sql_as_the_other_listeners(tmp_path):
             ("SELECT nothing()", "42000", "nothing"),
             ("INSERT INTO t VALUES (1)", "25006", "timesplit load"),
             ("WITH one AS (SELECT 1) DELETE FROM t", "25006", "timesplit load"),
+            ("DELETE FROM t", "25006", "timesplit delete"),
             ("SET TIME ZONE 'Asia/Nowhere'", "22023", "Nowhere"),
             ("SET ROLE admin", "0A000", "user"),
             ("SET array_nulls = off", "42704", "array_nulls"),

@@ -8,6 +8,8 @@ from unittest.mock import patch
 import pytest
 
 from query.deletions import limits, service, tally
+from sharding.api.topics import NewTopic
+from sharding.cluster.format_version import FormatVersion
 from sharding.erasure.service import ErasureService
 from sharding.errors import NotLeaderError
 from sharding.shards.shard import Shard
@@ -220,6 +222,33 @@ async def test_topics_that_do_not_allow_a_deletion_are_rejected(tmp_path):
         with patch.object(Shard, "find_compacted_end", lambda shard, *_: int(shard in leaders_shards)):
             status, problem = await site.try_count(0, 10)
         assert (status, "was compacted" in problem["detail"]) == (400, True)
+        with patch.object(FormatVersion, "wait_if_supported", return_value=False):
+            status, problem = await site.try_count(0, 10)
+        assert (status, "data format 11" in problem["detail"]) == (400, True)
+
+
+async def test_every_node_counts_and_deletes_in_a_stream_of_which_it_has_only_a_part(tmp_path):
+    async with open_site(tmp_path, 3) as site:
+        wanted = NewTopic(name="spread", partitions=3, replication_factor=1, schema=SCHEMA)
+        await site.node.topic_admin.create_topic(wanted)
+        path = "/api/v1/topics/spread"
+        rows = [{"partition": at % 3, "timestamp": site.origin_ms + at, "key": "k", "value": {}} for at in range(18)]
+        assert (await site.send("POST", f"{path}/records", {"records": rows[:9]}))[0] == 200
+        await (await site.nodes.wait_for_leader("spread")).node.streams.get("spread").seal()
+        assert (await site.send("POST", f"{path}/records", {"records": rows[9:]}))[0] == 200
+        for number, member in enumerate(site.nodes.running, 1):
+            site.client = RegistryClient(member.assembly)
+            _, preview = await site.try_count(0, 6 * number, "&key=k", path)
+            assert (preview["count"], preview["end_offsets"]) == (6, [6, 6, 6])
+            assert (await site.send("POST", f"{path}/deletions", preview["requests"][0]))[1]["count"] == 6
+            assert len(member.node.erasures.count_placeholders(site.node.topics.get("spread").topic_id.bytes)) > 0
+
+
+async def test_the_count_names_the_edges_that_have_not_delivered_the_range(tmp_path):
+    async with open_site(tmp_path) as site:
+        await site.write([0])
+        await site.node.sources.add("t", "plant-7")
+        assert any("plant-7" in notice for notice in (await site.count(0, 10))["notices"])
 
 
 async def test_a_large_range_is_divided_and_each_part_must_wait_for_the_previous_one(tmp_path, monkeypatch):
@@ -237,9 +266,11 @@ async def test_a_large_range_is_divided_and_each_part_must_wait_for_the_previous
             assert (await site.post(first))[0] == 202
             assert (await site.post(second))[0] == 429
             assert (await site.post(first))[0] == 202
+            await site.write([1, 1])
+            assert (await site.post((await site.count(0, 3))["requests"][0]))[0] == 429
         await site.wait_until_over()
         assert (await site.post(second))[0] == 202
-        assert await site.read_times() == [50]
+        assert await site.read_times() == [1, 1, 50]
 
 
 async def test_placeholders_are_limited_in_each_split_including_those_of_earlier_deletions(tmp_path, monkeypatch):

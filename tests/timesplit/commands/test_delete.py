@@ -11,6 +11,7 @@ import timesplit
 from query.deletions import limits
 from sharding.errors import InvalidRequestError, TimedOutError
 from store.errors import InvalidQueryError
+from tests.support.secure_node import add_user
 from tests.support.server_process import NodeProcess
 from tests.timesplit.commands.test_commands import alone
 from timesplit.commands import delete
@@ -73,6 +74,7 @@ def test_the_command_deletes_only_after_a_confirmation(alone, node, monkeypatch)
         done = run(*BOUNDS)
         assert (done.code, "Deleted 24 records." in done.out) == (0, True)
         assert read_hours(database, "asked") == [*range(24), *range(48, 72)]
+        assert b"(24 records from 2026-01-02T00:00:00Z" in node.log.read_bytes()
         nothing = run(*BOUNDS)
         assert (nothing.code, "Nothing to delete" in nothing.out) == (0, True)
         insert(database, "asked", [30])
@@ -159,6 +161,7 @@ def test_the_result_names_only_the_views_that_the_client_may_describe(alone, tmp
             for view in ("shown", "secret"):
                 database.sql(f"CREATE MATERIALIZED VIEW {view} AS SELECT _ts AS t, bar FROM sensors")
         acls = [allow("Read", "sensors"), allow("Delete", "sensors"), allow("Describe", "shown")]
+        add_user(node, "root", "a long password")
         node.post_json("/api/v1/acls", {"acls": acls})
         done = alone("delete", "sensors", *BOUNDS, "--yes", "--no-wait", "--http", node.http)
         assert (done.code, "secret" in done.out + done.err, "may not describe" in done.out) == (0, False, True)
