@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from query.deletions import limits, service, tally
 from sharding.api.topics import NewTopic
 from sharding.cluster.format_version import FormatVersion
+from sharding.cluster.topics import TopicCache
 from sharding.erasure.service import ErasureService
 from sharding.errors import NotLeaderError
 from sharding.shards.shard import Shard
@@ -69,9 +71,12 @@ class Site:
             await self.wait_until_over()
 
     async def wait_until_over(self):
-        async with asyncio.timeout(120):
-            while not all(one["is_over"] for one in (await self.send("GET", f"{PATH}/erasures"))[1]["erasures"]):
-                await asyncio.sleep(0.5)
+        for _ in range(240):
+            _, listed = await self.send("GET", f"{PATH}/erasures")
+            if all(erasure["is_over"] for erasure in listed["erasures"]):
+                return
+            await asyncio.sleep(0.5)
+        raise AssertionError(f"The deletions are not over: {listed}")
 
     async def read_times(self):
         """Return the times that a query sees, after comparing them with those that a consumer sees."""
@@ -112,6 +117,9 @@ async def test_a_retry_keeps_corrected_records_and_a_new_count_reports_them(tmp_
         await site.write([11])
         await site.delete(preview)
         assert await site.read_times() == [0, 11, 20]
+        if schema is not None:
+            in_view = await committed_records(site.leader.partition("t.__time"))
+            assert {record.timestamp_ms - site.origin_ms for record in in_view} - {11} == {0, 20}
 
         number = site.get_deletion_number()
         status, repeated = await site.post(preview["requests"][0])
@@ -222,6 +230,10 @@ async def test_topics_that_do_not_allow_a_deletion_are_rejected(tmp_path):
         with patch.object(Shard, "find_compacted_end", lambda shard, *_: int(shard in leaders_shards)):
             status, problem = await site.try_count(0, 10)
         assert (status, "was compacted" in problem["detail"]) == (400, True)
+        mirror = replace(site.node.topics.get("t"), is_mirror=True)
+        with patch.object(TopicCache, "get", return_value=mirror):
+            status, problem = await site.try_count(0, 10)
+        assert (status, "mirror" in problem["detail"]) == (400, True)
         with patch.object(FormatVersion, "wait_if_supported", return_value=False):
             status, problem = await site.try_count(0, 10)
         assert (status, "data format 11" in problem["detail"]) == (400, True)

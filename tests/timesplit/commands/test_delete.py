@@ -168,3 +168,22 @@ def test_the_result_names_only_the_views_that_the_client_may_describe(alone, tmp
         assert "REFRESH MATERIALIZED VIEW shown FROM '2026-01-02T00:00:00Z' TO '2026-01-03T00:00:00Z'" in done.out
     finally:
         node.stop()
+
+
+def test_the_command_names_a_node_that_is_down(alone, node, monkeypatch):
+    request_object, polls = delete.RetryingClient.request_object, []
+
+    def add_silent_node(client, method, path, **options):
+        response = request_object(client, method, path, **options)
+        for erasure in response.get("erasures", ()):
+            polls.append(path)
+            erasure["is_over"] &= len(polls) > 1
+            erasure["nodes"].append({"node_id": 3, "is_live": False, "found": 0, "left": []})
+        return response
+
+    monkeypatch.setattr(delete.RetryingClient, "request_object", add_silent_node)
+    monkeypatch.setattr(delete, "QUIET_WAIT_S", 0.0)
+    with timesplit.connect(f"http://{node.http}") as database:
+        create(database, "degraded")
+    done = alone("delete", "degraded", *BOUNDS, "--yes", "--http", node.http)
+    assert (done.code, "(node 3)" in done.err, "still have the records: 3." in done.out) == (0, True, True)
