@@ -98,7 +98,7 @@ class CutService:
         if self._find_layout(self._find_records(topic_ids)) != layout:
             raise _InexactCutError("Partitions were added or deleted during each attempt.")
         captured = [reading.offsets for reading in groups.values() if reading.offsets is not None]
-        topics = [_make_topic_cut(record, definitions, heads, ends) for record in records]
+        topics = [_make_topic_cut(record, self._materialized, definitions, heads, ends) for record in records]
         return ClusterCut(topics, await _list_offsets(captured, records))
 
     def _find_records(self, topic_ids: Sequence[UUID]) -> list[TopicRecord]:
@@ -139,6 +139,7 @@ def _order_by_depth(
 
 def _make_topic_cut(
     record: TopicRecord,
+    materialized: MaterializedApi,
     definitions: Mapping[str, ViewDefinition],
     heads: Mapping[PartitionKey, PartitionReading],
     ends: Mapping[PartitionKey, PartitionReading],
@@ -149,7 +150,8 @@ def _make_topic_cut(
         partitions = [ends[record.topic_id, index].offsets for index in range(record.partition_count)]
         return TopicCut(record.name, topic_id, head.tick, partitions)
     # The position accounts for exactly the rows that the view had at that reading.
-    view = save_view(record.name, definitions, head.view_position or ViewPosition(), head.offsets.end_offset)
+    position = materialized.mark_deletions(record.materialized, head.view_position or ViewPosition())
+    view = save_view(record.name, definitions, position, head.offsets.end_offset)
     return TopicCut(record.name, topic_id, head.tick, [head.offsets], view)
 
 

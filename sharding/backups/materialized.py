@@ -14,7 +14,9 @@ from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from ..api.backups import RESTORED_NAMES_MAX, SavedView
 from ..api.materialized import PAST_POSITIONS_MAX, RANGES_MAX, Lookup, Tally, ViewDefinition, ViewPosition
 from ..api.widened_inputs import extract_note
+from ..cluster.catalog import Catalog
 from ..errors import InvalidRequestError
+from ..streams.deletion_marks import note_deletions
 
 RESTORED: Final = (
     "The materialized view was restored from a backup. To continue, run CREATE OR REPLACE MATERIALIZED VIEW."
@@ -26,7 +28,7 @@ OFFSETS_MAX: Final = 100_000
 def save_view(
     name: str, definitions: Mapping[str, ViewDefinition], position: ViewPosition, end_offset: int
 ) -> SavedView:
-    """`definitions` has all materialized views by name."""
+    """`definitions` has all materialized views by name. `position` must have the marks of all deletions so far."""
     own = definitions[name]
     sources = [own.source, *own.former_sources]
     for source in sources:
@@ -44,7 +46,7 @@ def save_view(
         waits_for_mirrors=own.waits_for_mirrors,
         lookups=own.topics[1:],
         lookup_sources=own.lookup_sources,
-        position=replace(position, lookup_version=0, lookup_floors=()),
+        position=replace(position, lookup_version=0, lookup_floors=(), deletion_numbers=()),
         end_offset=end_offset,
     )
     return saved if position.offsets_epoch == own.offsets_epoch else saved.bind(b"")
@@ -55,6 +57,12 @@ def needs_format_9(saved: SavedView) -> bool:
     query, position = saved.query, saved.position
     fields = saved.lookups, saved.lookup_sources, query.grid.needs_format_9, query.column_gaps, query.null_ranges
     return any((*fields, position.partial_offsets, position.resumed_offsets, position.incomplete != Tally()))
+
+
+def restore_position(catalog: Catalog, saved: SavedView, source_id: bytes) -> ViewPosition:
+    """Return the position for a restored source, whose ledger has the saved deletions under new numbers."""
+    position = replace(saved.bind(source_id).position, deletion_numbers=())
+    return note_deletions(catalog, position, source_id)
 
 
 def restore_definition(saved: SavedView, source_id: bytes, owner: str) -> ViewDefinition:
@@ -92,6 +100,8 @@ def _is_valid(saved: SavedView) -> bool:
     ranges = [*query.column_gaps.items(), *query.null_ranges.items()]
     times += [ms for _, spans in ranges for one in spans for ms in one]
     times += (missed := [ms for one in position.missed_ranges for ms in one])
+    outdated = [ms for mark in position.outdated for ms in mark]
+    times += outdated
     past_ends = [past.end_ms for past in position.past_positions]
     times += past_ends
     texts = saved.text, saved.source, *saved.other_sources, *saved.indirect_sources, query.time_column, *query.columns
@@ -103,6 +113,9 @@ def _is_valid(saved: SavedView) -> bool:
         and len(saved.other_sources) <= RESTORED_NAMES_MAX
         and len(position.missed_ranges) <= RANGES_MAX
         and missed == sorted(missed)
+        and len(position.outdated) <= RANGES_MAX
+        and outdated == sorted(outdated)
+        and 0 <= position.refresh_count < 1 << 62
         and len(past_ends) <= PAST_POSITIONS_MAX + 1
         and past_ends == sorted(past_ends)
         and len(offsets) <= OFFSETS_MAX

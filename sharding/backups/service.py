@@ -74,7 +74,7 @@ from ..topics.configs import get_config, is_compacted, is_restoring, makes_runs
 from .batches import LogBatch, cover_offsets
 from .checks import check_not_restoring
 from .hidden_events import HiddenEventReader, find_first_event_offset
-from .materialized import needs_format_9, restore_definition, save_view
+from .materialized import needs_format_9, restore_definition, restore_position, save_view
 from .sealed_ticks import SealedTicks
 from .sources import restore_channels, restore_records, save_sources
 from .spread_hidden_events import SpreadHiddenEvents
@@ -162,7 +162,8 @@ class BackupService:
             raise InvalidRequestError(f"Topic {name!r} is not a materialized view.")
         shard, chain = self._find_led_partition(record, 0)
         await wait_for_barrier(shard)
-        return save_view(name, definitions, chain.view_position or ViewPosition(), chain.newest.committed_offset)
+        position = self._node.materialized.mark_deletions(record.materialized, chain.view_position or ViewPosition())
+        return save_view(name, definitions, position, chain.newest.committed_offset)
 
     async def read_history(self, name: str) -> HistoryState:
         record = await self._find_topic(name)
@@ -320,6 +321,13 @@ class BackupService:
             saved = msgspec.structs.replace(saved, keeps_fractions=False, position=saved.position.drop_hints())
         if not await self._formats.wait_if_supported(LOOKUP_STATE_MIN_FORMAT):
             saved = msgspec.structs.replace(saved, waits_for_mirrors=None, position=saved.position.drop_format_10())
+        if not await self._formats.wait_if_supported(DELETION_MIN_FORMAT):
+            if saved.position.outdated:
+                raise InvalidRequestError(
+                    f"The materialized view has rows of deleted events, whose warning needs data format"
+                    f" {DELETION_MIN_FORMAT}. Finish upgrading all nodes."
+                )
+            saved = msgspec.structs.replace(saved, position=saved.position.drop_format_11())
         record = await self._find_restoring_topic(name, restore_id)
         shard, _ = self._find_led_partition(record, 0)
         if record.partition_count != 1 or "schema" not in record.configs or is_compacted(record.configs):
@@ -332,7 +340,8 @@ class BackupService:
         if isinstance(result := await self._changes.submit(command, may_repeat=True), ShardingError):
             raise result
         is_marked = saved.position.has_started and is_upgraded
-        position = msgspec.structs.replace(saved.bind(source_id).position, is_restored=is_marked)
+        position = restore_position(self._node.shard_access.catalog, saved, source_id)
+        position = msgspec.structs.replace(position, is_restored=is_marked)
         await shard.submit(SetViewPosition(record.topic_id, position))
 
     async def read_ledgers(self, name: str, after: int) -> LedgerPage:

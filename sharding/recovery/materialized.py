@@ -12,18 +12,24 @@ from store.model.events import TIMESTAMP_MS_MIN
 from store.model.timestamps import format_timestamp_ms
 
 from ..api.materialized import ViewPosition
+from ..cluster.catalog import Catalog
+from ..streams.deletion_marks import mark_deletions, note_deletions
 from .topics import SurvivingTopic
 
 RECOVERED: Final = "The cluster was recovered. To continue, run CREATE OR REPLACE MATERIALIZED VIEW."
 
 
-def reconcile_view(topic: SurvivingTopic) -> None:
+def reconcile_view(catalog: Catalog, topic: SurvivingTopic) -> None:
     """Change the topic's record and position, and add the consequences to its report."""
     chain, report = topic.partitions[0].chain, topic.report
     if (definition := topic.record.materialized) is None:
         chain.view_position = None
         return
-    position = chain.view_position = _derive_position(topic, chain.view_position or ViewPosition())
+    position = _derive_position(topic, chain.view_position or ViewPosition())
+    position = mark_deletions(catalog, definition.query, position)
+    # The surviving catalog may be older than the position, and will then use the position's numbers again.
+    position = note_deletions(catalog, replace(position, deletion_numbers=()), position.source_id)
+    chain.view_position = position
     epoch = max(definition.offsets_epoch, position.offsets_epoch) + 1
     topic.record = replace(topic.record, materialized=replace(definition, suspension=RECOVERED, offsets_epoch=epoch))
     sequel = (

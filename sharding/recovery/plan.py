@@ -177,7 +177,7 @@ def _plan(remains: _Remains, peer: Peer, release: Release, now_ms: int) -> Recov
         if isinstance(remains.bucket, str) and is_tiered(topic.record.configs):
             topic.report.losses.append("The bucket was not read, and may have newer history and erasures.")
         reconcile_sync(catalog, topic, now_ms)
-        reconcile_view(topic)
+        reconcile_view(catalog, topic)
         if remains.bucket is not None or catalog.remote.url:
             record_fork(catalog, topic, remains.cluster_id)
     end_transactions(shards.values(), topics, now_ms)

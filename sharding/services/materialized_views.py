@@ -139,12 +139,21 @@ class MaterializedViewStore:
         return ""
 
     async def record_refreshes(self, topic_id: bytes) -> None:
+        if self._list_unrecorded(topic_id):
+            await self.catch_up()  # A repeated entry would mark the views above again.
+            for deletion in self._list_unrecorded(topic_id):
+                await self._record_deletion(topic_id, deletion)
+
+    def _list_unrecorded(self, topic_id: bytes) -> list[Erasure]:
         _, chain = self._access.get_shard_and_chain(topic_id, 0)
         known = self._access.catalog.get_ledger(topic_id).entries
-        for deletion in (erasure for erasure in chain.open_erasures if erasure.scope is not None):
-            entry = known.get(deletion.digest)
-            if entry is None or entry.to_erasure(0).end_offset < deletion.end_offset:
-                await self._record_deletion(topic_id, deletion)
+        unrecorded: list[Erasure] = []
+        for erasure in chain.open_erasures:
+            entry = known.get(erasure.digest)
+            is_recorded = entry is not None and entry.to_erasure(0).end_offset >= erasure.end_offset
+            if erasure.scope is not None and not is_recorded:
+                unrecorded.append(erasure)
+        return unrecorded
 
     async def _record_deletion(self, topic_id: bytes, deletion: Erasure) -> None:
         entry = LedgerEntry.of(deletion, self._access.now_ms(), [deletion.end_offset])

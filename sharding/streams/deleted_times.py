@@ -32,11 +32,7 @@ def find_deleted_times(view: QuerySnapshot, spans: Sequence[TimeRange]) -> Seque
 
 
 def _iter_placeholders(view: QuerySnapshot, spans: Sequence[TimeRange]) -> Iterator[Block]:
-    """Yield the placeholders within `spans`, from the splits that have offsets below the deleted ends."""
     for split in view.historic:
-        parts = zip(split.manifest.parts, view.deleted_ends, strict=False)
-        if not any(part.intervals and part.intervals[0][0] < end for part, end in parts):
-            continue
         for block in split.iter_placeholders():
             for span in spans:
                 yield take_rows(block, (span.first_ms <= block.timestamps) & (block.timestamps < span.end_ms))

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.timestamps import format_timestamp_ms
 
-from ..api.materialized import DeletionNumbers, QueryKind, Ranges, StepQuery, ViewPosition
+from ..api.materialized import QueryKind, Ranges, StepQuery, ViewPosition
 from ..api.range_sets import intersect_ranges, merge_ranges, widen_to_windows
 from ..api.time_grids import END_MS, FIRST_MS
 from ..cluster.catalog import Catalog
@@ -43,15 +43,11 @@ def mark_deletions(catalog: Catalog, query: StepQuery, position: ViewPosition) -
 def note_deletions(catalog: Catalog, position: ViewPosition, source_id: bytes) -> ViewPosition:
     """Note all deletions below a view as seen. No number falls, because this node's catalog may be behind."""
     seen = dict(position.deletion_numbers)
-    current = list_deletion_numbers(catalog, source_id)
-    numbers = [(topic_id, max(number, seen.get(topic_id, 0))) for topic_id, number in current]
+    numbers = [
+        (topic_id, max(catalog.get_ledger(topic_id).deletion_number, seen.get(topic_id, 0)))
+        for topic_id, _ in _iter_sources(catalog, source_id)
+    ]
     return replace(position, deletion_numbers=tuple((topic_id, number) for topic_id, number in numbers if number))
-
-
-def list_deletion_numbers(catalog: Catalog, source_id: bytes) -> DeletionNumbers:
-    """Return the number of the latest deletion in a source and in each topic below it, which may be 0."""
-    topic_ids = (topic_id for topic_id, _ in _iter_sources(catalog, source_id))
-    return tuple((topic_id, catalog.get_ledger(topic_id).deletion_number) for topic_id in topic_ids)
 
 
 def find_affected(query: StepQuery, ranges: Iterable[tuple[int, int]]) -> Ranges:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+import anyio
 from msgspec.structs import replace
 
 from sharding.access.interfaces import Requester
@@ -26,6 +27,7 @@ from sharding.api.range_sets import (
 )
 from sharding.api.streams import StreamSnapshot
 from sharding.api.time_grids import END_MS
+from sharding.errors import NotLeaderError
 from sharding.services.lookup_states import LookupState, read_lookup_state
 from sharding.services.stream_access import open_stream
 from sharding.streams.materialized_warnings import (
@@ -58,6 +60,7 @@ from .late_events import LateEvents, SourceRanges, find_late_events, locate_writ
 from .widening_waits import wait_for_widening
 
 ATTEMPTS_MAX: Final = 3
+CATCH_UP_S: Final = 2.0
 
 
 async def compute_current(
@@ -112,7 +115,9 @@ class _Computation:
         if status.end_offset is None and not self._is_window:
             raise InvalidQueryError(f"The current rows of {view.name!r} need data format 9. Finish the upgrade.")
         is_blocked = await self._is_blocked(status.position)
-        await store.catch_up()
+        # A deletion may have returned on another node. Like the stored rows, these do not need the catalog's leader.
+        with suppress(NotLeaderError), anyio.move_on_after(CATCH_UP_S):
+            await store.catch_up()
         position = store.mark_deletions(self._definition, status.position)
         position = replace(position, is_blocked=is_blocked, is_catching_up=False)
         corrections = _Corrections(position) if is_blocked else await self._compute(status, position)

@@ -156,13 +156,18 @@ class _StatementParser:
 
     def _parse_time(self) -> str:
         """Parse quoted text. A type may precede it, or follow it as the cast that drivers add."""
-        any(self.accept(name) for name in _TIME_TYPES)
+        self._skip_type()
         text = self._tokens[self._at].text if self._at < len(self._tokens) else ""
         if not re.fullmatch(r"'[^']*'", text):
             raise self._make_error()
         self._at += 1
-        any(self.accept("::", name) for name in _TIME_TYPES)
+        self._skip_type(":", ":")
         return text[1:-1]
+
+    def _skip_type(self, *prefix: str) -> None:
+        for name in _TIME_TYPES:
+            if self.accept(*prefix, name):
+                return
 
     def _parse_path(self) -> tuple[str, ...]:
         path: list[str] = []

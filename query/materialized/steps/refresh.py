@@ -9,14 +9,22 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 from uuid import UUID
 
+import pyarrow as pa
 from msgspec.structs import replace
 
 from oscompat.pinned_paths import format_cause
 from sharding.api.materialized import Ranges, RefreshResult, ViewPosition
 from sharding.api.widened_inputs import parse_note
-from sharding.errors import ChangedMeanwhileError, HandingOverError, IndexingError, NotLeaderError, ShardingError
+from sharding.errors import (
+    ChangedMeanwhileError,
+    ClosingError,
+    HandingOverError,
+    IndexingError,
+    NotLeaderError,
+    ShardingError,
+)
 from sharding.services.stream_access import open_stream
-from sharding.topics.configs import STEP_BYTES, STEP_BYTES_LIMIT, get_int_config
+from sharding.topics.configs import STEP_BYTES, get_int_config
 from store.errors import InvalidQueryError, QueryTooLargeError, StoreError
 from store.model.events import ALL_TIME, TimeRange
 
@@ -28,7 +36,7 @@ from .decisions import Action, decide
 from .erased_rows import ErasedRows
 from .positions import QueryFaults, SourceState, StragglerSearch
 from .step import Step
-from .step_context import StepContext
+from .step_context import REPAIR, StepContext
 from .step_queries import StepQueries, StepRows
 
 ATTEMPT_PAUSE_S: Final = 0.05
@@ -49,11 +57,11 @@ class _Replacement(NamedTuple):
 
 
 async def refresh_view(context: StepContext, topic_id: UUID, wanted: TimeRange) -> RefreshResult:
-    """Raises: NotLeaderError, after which the rows may have been replaced."""
+    """Raises: NotLeaderError and ClosingError, after which the rows may have been replaced."""
     deadline_s = asyncio.get_running_loop().time() + PREPARATION_S_MAX
     try:
-        span = await _repeat_attempts(context, topic_id, wanted, deadline_s)
-    except NotLeaderError:
+        return RefreshResult(await _repeat_attempts(context, topic_id, wanted, deadline_s))
+    except (NotLeaderError, ClosingError):
         raise
     except BlockedError as error:
         cause = f"It is blocked. {error}"
@@ -66,10 +74,6 @@ async def refresh_view(context: StepContext, topic_id: UUID, wanted: TimeRange) 
         cause = f"Its query fails: {describe_failure(context.definition, error)}"
     except (_RejectedError, ShardingError, StoreError, OSError, SqlEndedError, SqlMissingError, DuckDbError) as error:
         cause = format_cause(error)
-    else:
-        # The ledger follows the log, so a refresh that fails leaves no entry. After a crash, a step adds it.
-        await context.node.materialized.record_refreshes(topic_id.bytes)
-        return RefreshResult(span)
     return RefreshResult(wanted, error=cause)
 
 
@@ -91,7 +95,7 @@ async def _repeat_attempts(context: StepContext, topic_id: UUID, wanted: TimeRan
                     first_ends = first_ends or await refresh.read_ends()
                     replacement = await refresh.prepare(wanted, first_ends)
                     if replacement is None:
-                        await Step(context, view.topic, source).run()
+                        await _run_step(Step(context, view.topic, source), context)
                 if replacement is not None:
                     await refresh.commit(replacement)
                     return replacement.span
@@ -101,6 +105,22 @@ async def _repeat_attempts(context: StepContext, topic_id: UUID, wanted: TimeRan
         raise TimeoutError
     finally:
         context.writing.release()
+
+
+async def _run_step(step: Step, context: StepContext) -> None:
+    try:
+        await step.run()
+    except (InvalidQueryError, QueryTooLargeError) as error:
+        raise BlockedError(f"The query fails: {describe_failure(context.definition, error)} {REPAIR}") from error
+
+
+class _RefreshQueries(StepQueries):
+    async def _can_write_parts(self) -> bool:
+        """All rows are in one entry, so those of a large millisecond are compressed like those of a window."""
+        return False
+
+    async def _select_rows(self, table: pa.Table, span: TimeRange) -> pa.Table:
+        return await ErasedRows(self._context, self._view).omit(table, span)
 
 
 class _Refresh(Step):
@@ -147,8 +167,14 @@ class _Refresh(Step):
         return _Replacement(span, replace(position, unmatched_count=before.unmatched_count), rows.batches)
 
     async def commit(self, replacement: _Replacement) -> None:
-        if not replacement.span.is_empty:
-            await self._commit(replacement.position, replacement.batches, replaced=replacement.span)
+        if replacement.span.is_empty:
+            return
+        await self._commit(replacement.position, replacement.batches, replaced=replacement.span)
+        try:
+            # The ledger follows the log, so a refresh that fails leaves no entry. After a crash, a step adds it.
+            await self._store.record_refreshes(self._view.topic_id.bytes)
+        except (ShardingError, TimeoutError) as error:
+            raise NotLeaderError(message=f"The rows are replaced, but the catalog is unavailable: {error}") from error
 
     async def _check_lookups(self, source: SourceState) -> None:
         if source.lookups.wait is not None:
@@ -178,22 +204,16 @@ class _Refresh(Step):
         budget = self._context.budget
         offsets = self.position.offsets
         bytes_max = get_int_config(self._view.configs, STEP_BYTES)
-        omit_rows = ErasedRows(self._context, self._view).omit
         rows = StepRows()
         done_ms = span.first_ms
         overflow_count = 0
         while done_ms < span.end_ms:
             unwritten = replace(self.position, complete_before_ms=done_ms)
-            queries = StepQueries(self._context, self._view, self._source, self._reader, unwritten, omit_rows)
+            queries = _RefreshQueries(self._context, self._view, self._source, self._reader, unwritten)
             width_ms = budget.width_ms
             piece = await queries.query_range(TimeRange(first_ms=done_ms, end_ms=span.end_ms), offsets, offsets)
             if piece is None:
                 continue
-            if piece.needs_parts:
-                raise _RejectedError(
-                    f"One millisecond has more than {bytes_max} bytes of rows, or more than a step can divide. Refresh"
-                    f" the ranges around it, or raise {STEP_BYTES} up to {STEP_BYTES_LIMIT}."
-                )
             if rows.size_bytes + piece.rows.size_bytes <= bytes_max:
                 rows = StepRows(rows.batches + piece.rows.batches, rows.faults + piece.rows.faults)
                 done_ms = piece.end_ms

@@ -91,8 +91,9 @@ class ViewRunner:
     async def _step_and_wait(self) -> None:
         loop, node = asyncio.get_running_loop(), self._context.node
         started_s, self._context.busy_s = loop.time(), 0
-        # An earlier leader may have stopped between a refresh and its entry in the ledger.
-        await node.materialized.record_refreshes(self._topic_id.bytes)
+        async with self._context.writing:
+            # An earlier leader may have stopped between a refresh and its entry in the ledger.
+            await node.materialized.record_refreshes(self._topic_id.bytes)
         source = await open_stream(node, self._context.get_source().name)
         view = await open_stream(node, self._name)
         if view.topic.topic_id != self._topic_id:

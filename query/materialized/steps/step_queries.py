@@ -6,7 +6,7 @@ The queries adapt the budget of later steps, but change no position. They return
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import aclosing, nullcontext
 from functools import partial
 from typing import Final, NamedTuple
@@ -93,20 +93,12 @@ class _QueryResult(NamedTuple):
 class StepQueries:
     """The queries of a step that begins at the position `before`.
 
-    A method returns None if it has reduced the budget, with which the step must be repeated. `omit_rows` filters
-    the result of each query.
+    A method returns None if it has reduced the budget, with which the step must be repeated.
     """
 
     def __init__(
-        self,
-        context: StepContext,
-        view: Topic,
-        source: Topic,
-        reader: SourceReader,
-        before: ViewPosition,
-        omit_rows: Callable[[pa.Table, TimeRange], Awaitable[pa.Table]] | None = None,
+        self, context: StepContext, view: Topic, source: Topic, reader: SourceReader, before: ViewPosition
     ) -> None:
-        self._omit_rows = omit_rows
         self._context = context
         self._definition = context.definition
         self._query = context.definition.query
@@ -210,6 +202,11 @@ class StepQueries:
             return False
         return await self._context.node.topic_admin.supports_format_9()
 
+    async def _select_rows(self, table: pa.Table, span: TimeRange) -> pa.Table:
+        """Return the rows of a result that are written. Only a refresh omits some."""
+        del span
+        return table
+
     async def _run(
         self,
         text: str,
@@ -226,8 +223,7 @@ class StepQueries:
         held_bytes_max = STEP_BYTES_MAX if is_divisible else COMPRESSION_RATIO_MAX * bytes_max
         table, size_bytes, meta = await self._fetch(text, held_bytes_max, offset_limits)
         table, unmatched_count = split_count(table)
-        if self._omit_rows is not None:
-            table = await self._omit_rows(table, span)
+        table = await self._select_rows(table, span)
 
         token = self._reader.read_token(meta)
         # SQL waits for missing writer schemas only in a range that its own snapshot shows as final.

@@ -40,6 +40,8 @@ async def test_both_protocols_create_list_and_drop(tmp_path):
             created = await connection.execute(f"/* a /* nested */ comment */ {CREATE};", prepare=is_prepared)
             assert (created.statusmessage, created.description) == ("CREATE MATERIALIZED VIEW", None)
             assert await served.rows(LISTING) == [("v", "t", "running")]
+            refresh = "REFRESH MATERIALIZED VIEW v FROM '2026-01-06' TO '2026-01-07'"
+            assert (await connection.execute(refresh, prepare=is_prepared)).statusmessage == "REFRESH MATERIALIZED VIEW"
             assert (await connection.execute(DROP, prepare=is_prepared)).statusmessage == "DROP MATERIALIZED VIEW"
         other = await asyncpg.connect(served.uri())
         prepared = await other.prepare(CREATE)

@@ -315,6 +315,32 @@ class History:
         assert max(0, complete_ms) == view.complete_ms, f"{view.name} has another position"
         await self.check_stored(view, has_counted=not is_held)
 
+    async def correct(self):
+        """Delete a range of the sales, sell in it again, and refresh each view with the tables of today."""
+        first_ms = self.random.randrange(self.now_ms - 4 * ROUND_MS, self.now_ms - 2 * ROUND_MS, 250)
+        end_ms = first_ms + self.random.randrange(1_000, ROUND_MS, 250)
+        await self.one.delete(first_ms, end_ms, "sales")
+        self.source.rows = [event for event in self.source.rows if not first_ms <= event.ms < end_ms]
+        for view in self.views:
+            for table in (view.name, f"{view.name}.__current"):
+                problems = (await self.read(table, (first_ms - view.grain_ms, end_ms + 1_000)))[1]
+                assert any("have been deleted" in problem for problem in problems), table
+        await self.produce(self.source, self.draw_events(5, first_ms, end_ms))
+        if self.happens(0.5):
+            await self.one.finish_erasures("sales")
+
+        # Each view's range has whole windows of the views above it.
+        first_ms -= first_ms % 6_000
+        end_ms += -end_ms % 6_000
+        for view in self.views:
+            await self.one.refresh(first_ms, end_ms, view.name)
+            events = self.source.rows if view.source is self.source else (await self.read(view.source.name))[0]
+            expected = view.evaluate([event for event in events if first_ms <= event.ms < end_ms], view.read_prices())
+            await self.one.finish_erasures(view.name)
+            rows, problems = await self.read(view.name, (first_ms, end_ms))
+            assert rows == expected, f"{view.name} has other rows after its refresh"
+            assert not any("have been deleted" in problem for problem in problems), view.name
+
     # Checks
 
     def read_clock(self):
@@ -461,6 +487,22 @@ async def play_chain(folder, seed):
 async def test_a_chain_with_a_lookup_at_each_level_equals_the_model(tmp_path, seed):
     counts = await play_chain(tmp_path, seed)
     assert {*+counts} == {"held steps", "kept windows", "corrected windows", "required failures", "required passes"}
+
+
+@pytest.mark.parametrize("seed", sampled([1, 2, 3, 4], quick_count=1))
+async def test_random_views_equal_their_queries_after_deletions_and_refreshes(tmp_path, seed):
+    history = History(tmp_path, seed, is_mirrored=False)
+    for kind, table in zip(
+        history.random.sample([WINDOW, ROW, DEDUPLICATION], 3), [None, history.rates, None], strict=True
+    ):
+        history.add_random_view(kind, table)
+    async with history.stack:
+        await history.begin()
+        await history.recover()
+        await history.play_round()
+        await history.recover()
+        await history.correct()
+        await history.correct()
 
 
 async def confirm_all(check, ranges, written):

@@ -11,5 +11,6 @@ computed again in plain Python from the events between its two positions.
 | `services` | runs SQL and the scheduler on a simulated node |
 | `producers`, `operations` | write late, repeated and transactional events; act as the operator |
 | `model`, `checkers` | record what was committed; decide whether it was right |
+| `corrections` | deletes random time ranges and refreshes others, and compares whole views with their queries |
 | `mutants` | plants bugs, each of which a history must find |
 """

@@ -1,6 +1,7 @@
 """The events and steps that a history has committed, decoded from the Raft log. Times in seconds are virtual."""
 
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -8,11 +9,13 @@ import orjson
 
 from sharding.api.materialized import ViewPosition
 from sharding.shards.commands.append import Append
+from sharding.shards.commands.erase import Erase, ReopenErasures
 from sharding.shards.commands.materialized import SetViewPosition
 from sharding.shards.commands.transactions import Mark
 from store.model.events import TIMESTAMP_MS_MIN, Record
 from store.model.ticks import Tick
 from store.records.batches import CODEC_MASK, TRANSACTIONAL, decode_records
+from store.records.erasures import Erasure
 
 from ..invariant_monitor import InvariantMonitor, _commands
 from ..lifecycle.model import NEVER, Model
@@ -25,6 +28,10 @@ class Event(NamedTuple):
     offset: int
     row: Row
     written_s: float = 0.0
+
+    def is_deleted_by(self, deletion: Erasure, partition: int) -> bool:
+        is_below_end = self.partition == partition and self.offset < deletion.end_offset
+        return is_below_end and deletion.scope.first_ms <= self.time_ms < deletion.scope.end_ms
 
     def is_covered(self, position: ViewPosition) -> bool:
         if position.partial_offsets and self.time_ms == position.complete_before_ms:
@@ -103,6 +110,11 @@ class LogRecorder:
             elif kind == Mark.TYPE and (mark := Mark.decode(version, part)).topic_id in self._logs:
                 events = self._transactions.pop((mark.topic_id, mark.partition, mark.producer_id), [])
                 self.get_log(mark.topic_id).events += events if mark.is_commit else []
+            elif kind == Erase.TYPE and not (erase := Erase.decode(version, part)).is_over:
+                self._delete(erase.topic_id, erase.partition, [erase.erasure])
+            elif kind == ReopenErasures.TYPE:
+                reopen = ReopenErasures.decode(version, part)
+                self._delete(reopen.topic_id, reopen.partition, reopen.erasures)
             elif kind == SetViewPosition.TYPE:
                 if (command := SetViewPosition.decode(version, part)).topic_id not in self._logs:
                     continue
@@ -111,6 +123,17 @@ class LogRecorder:
                 step = Step(command.position, own, self._world.now, ticks, self._model.expired_ms)
                 self.get_log(command.topic_id).steps.append(step)
                 self._world.trace("step", command.topic_id.hex(), command.position, len(own))
+
+    def _delete(self, topic_id: bytes, partition: int, erasures: Iterable[Erasure]) -> None:
+        """Remove the events of deleted time ranges from the model. Erased keys stay, and the checkers allow for them."""
+        for deletion in erasures:
+            if deletion.scope is None or topic_id not in self._logs:
+                continue
+            open_events = [events for key, events in self._transactions.items() if key[0] == topic_id]
+            for events in (self._logs[topic_id].events, *open_events):
+                kept = [event for event in events if not event.is_deleted_by(deletion, partition)]
+                self._world.counts["deleted events and rows"] += len(events) - len(kept)
+                events[:] = kept
 
     def _list_committed(self, append: Append) -> list[Event]:
         records, header = [*decode_records(bytes(append.batch))], append.header

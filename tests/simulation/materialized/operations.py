@@ -54,7 +54,7 @@ class ViewOperations(Operations):
         self._inputs = (STREAM, TABLE) if plan.has_table else (STREAM,)
         self.topics = (*self._inputs, *plan.views)
         self._rate = 0
-        self._call = ClusterChanges(client, cluster, folder).call
+        self.call = ClusterChanges(client, cluster, folder).call
 
     async def create_source(self) -> None:
         plan = self._plan
@@ -71,7 +71,7 @@ class ViewOperations(Operations):
             await self.admin.request("POST", "/topics", spec | {"name": TABLE, "partitions": 1, "configs": settings})
             await self.update_table()
         if "revoke" in plan.operations:
-            await self._call("the first ACLs", lambda node: node.access.add_acls(GRANTS))
+            await self.call("the first ACLs", lambda node: node.access.add_acls(GRANTS))
 
     async def update_table(self) -> None:
         """Raise the rate of the shared key. The other keys have no row."""
@@ -96,7 +96,7 @@ class ViewOperations(Operations):
         text = f"{verb} {name} WITH ({settings}) AS {VIEWS[name].format_query(least)}"
         if "revoke" in self._plan.operations:
             statement = parse_view_statement(text)
-            await self._call(text, lambda node: self.services.by_node[node.node_id].execute(statement, OWNER))
+            await self.call(text, lambda node: self.services.by_node[node.node_id].execute(statement, OWNER))
         else:
             await self.run_sql(text)
 
@@ -105,13 +105,13 @@ class ViewOperations(Operations):
 
     async def revoke(self, duration_s: float | None = None) -> None:
         denial = acl(str(OWNER.principal), self._random.choice([Operation.READ, Operation.WRITE]), "*", is_denied=True)
-        await self._call("a revocation", lambda node: node.access.add_acls([denial]))
+        await self.call("a revocation", lambda node: node.access.add_acls([denial]))
         self._world.counts[f"revocations of {denial.operation.name.title()}"] += 1
         await asyncio.sleep(duration_s or self._random.uniform(0.5, 3.0))
         await self.end_revocations()
 
     async def end_revocations(self) -> None:
-        await self._call("the end of a revocation", lambda node: node.access.remove_acls([DENIALS]))
+        await self.call("the end of a revocation", lambda node: node.access.remove_acls([DENIALS]))
 
     async def erase(self, topic: str = STREAM) -> None:
         await super().erase(topic)
@@ -140,7 +140,7 @@ class ViewOperations(Operations):
         async def fetch(node: Node) -> None:
             found.append(await node.materialized.fetch_status(topic_id))
 
-        await self._call("a position", fetch)
+        await self.call("a position", fetch)
         return found[0].position
 
     async def _run_backup(self) -> None:

@@ -18,13 +18,13 @@ class ErasureDuringStep(MaterializedScenario):
     async def _work(self) -> None:
         commit, held = ShardStepWriter.commit, []
 
-        async def commit_late(writer: ShardStepWriter, batches, position) -> None:
+        async def commit_late(writer: ShardStepWriter, batches, position, replaced=None) -> None:
             if not held:
                 content = b"".join(batches)
                 held.extend((tp, key) for tp, keys in self._keys.in_use.items() for key in keys if key in content)
                 if held:
                     await self.world.wait_until(lambda: any(one.hidden_s < NEVER for one in self._model.erasures), 20)
-            await commit(writer, batches, position)
+            await commit(writer, batches, position, replaced)
 
         await asyncio.sleep(1)
         with patch.object(ShardStepWriter, "commit", commit_late):

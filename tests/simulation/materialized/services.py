@@ -12,6 +12,7 @@ from unittest.mock import patch
 import duckdb
 import pyarrow as pa
 
+import query.materialized.steps.refresh
 import query.materialized.steps.runner  # noqa: F401 - the simulator must know all modules before a history begins
 from query.materialized.service import MaterializedViews
 from query.patterns.worker_session import QuerySession

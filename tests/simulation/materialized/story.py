@@ -156,8 +156,11 @@ class MaterializedScenario(PhasedScenario):
     def _start_producer(self, name: str) -> None:
         self._begin(name, DisorderedProducer(self._make_client(name), self._model, self._keys, backoff_s=0.2))
 
+    def _list_activities(self) -> tuple[str, ...]:
+        return *self._plan.operations, "consume"
+
     async def _work(self) -> None:
-        for name in (*self._plan.operations, "consume"):
+        for name in self._list_activities():
             self._begin(name, Repeater(self._admin_client, getattr(self._operations, name), PAUSES_S[name]))
         if self._plan.has_table:
             self._begin("update", Repeater(self._admin_client, self._operations.update_table, UPDATE_PAUSE_S))
@@ -171,12 +174,12 @@ class MaterializedScenario(PhasedScenario):
         """Random faults rarely hit the few milliseconds in which a step is appended but not committed."""
         random, commit = self.world.random("commits"), ShardStepWriter.commit
 
-        async def commit_and_die(writer: ShardStepWriter, batches, position) -> None:
+        async def commit_and_die(writer: ShardStepWriter, batches, position, replaced=None) -> None:
             if batches and "kill" in self._plan.faults and random.random() < COMMIT_KILL_SHARE:
                 process = self.cluster.processes[writer._access.node_id - 1]
                 self.world.after(random.uniform(0, 0.004), partial(process.crash_and_boot, 0.2))
                 self.world.counts["kill during the commit of a step"] += 1
-            await commit(writer, batches, position)
+            await commit(writer, batches, position, replaced)
 
         return patch.object(ShardStepWriter, "commit", commit_and_die)
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.simulation.materialized.corrections import Corrections
 from tests.simulation.materialized.mutants import QUIET
 from tests.simulation.materialized.schedules import BackupDuringSteps, ErasureDuringStep, LongRevocation
 from tests.simulation.materialized.story import MaterializedScenario
@@ -41,6 +42,11 @@ HISTORIES = {
         ["steps that skipped expired events", "stragglers missed"],
     ),
     "restore": (BackupDuringSteps, QUIET | {"views": ("keyed_sums", "sums_of_sums")}, ["restores"]),
+    "corrections": (
+        Corrections,
+        QUIET | {"views": ("keyed_sums", "sums_of_sums")},
+        ["deleted events and rows", "refreshes", "marked views"],
+    ),
 }
 
 
@@ -66,3 +72,9 @@ def test_lookups_replacements_and_large_windows_survive_failovers():
         "kill during the commit of a step",
     ]
     search_for_events(MaterializedScenario.simulate, events, **FAILOVER)
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("seed", range(1, 13))
+def test_random_deletions_and_refreshes_leave_no_wrong_row_without_a_warning(seed):
+    assert Corrections.simulate(seed).problems == []

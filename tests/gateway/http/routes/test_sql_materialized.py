@@ -18,6 +18,7 @@ from tests.support.flight_listener import flight_listener
 from tests.support.view_node import SUMS, view_node
 
 CREATE, DROP = f"CREATE MATERIALIZED VIEW v AS {SUMS}", "DROP MATERIALIZED VIEW v"
+RANGE = "from '2026-01-06' to '2026-01-07'"
 SQL = "/api/v1/sql"
 
 
@@ -56,6 +57,8 @@ async def test_rejected_statements_have_their_status_and_an_audit_record(tmp_pat
             ("DROP MATERIALIZED VIEW t", 400, "drop materialized view 't'", "failed"),
             (f"{CREATE} LIMIT 1", 400, "create materialized view 'v'", "failed"),
             (CREATE, 200, "create materialized view 'v'", "done"),
+            (f"REFRESH MATERIALIZED VIEW v {RANGE}", 200, f"refresh materialized view 'v' {RANGE}", "done"),
+            (f"REFRESH MATERIALIZED VIEW t {RANGE}", 400, f"refresh materialized view 't' {RANGE}", "failed"),
             (CREATE, 409, "create materialized view 'v'", "failed"),
         ):
             assert (await client.post(SQL, content=text)).status_code == status

@@ -11,13 +11,14 @@ from typing import NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
-from query.materialized.steps import positions
+from query.materialized.steps import positions, refresh_rules
 from query.materialized.steps.decisions import Action, Backlog, decide, find_bounds, has_more_work
 from query.materialized.steps.positions import Losses, SourceState
 from query.materialized.steps.step_planner import Stragglers, choose_range, is_aggregated, select_stragglers
 from sharding.api.materialized import QueryKind, StepQuery, TimeGrid, ViewDefinition, ViewPosition
 from sharding.api.time_grids import FIRST_MS
-from store.model.events import TIMESTAMP_MS_MIN
+from sharding.streams.deletion_marks import add_marks, find_affected
+from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
 PARTITION_COUNT = 2
 LATENESS_MS = 6
@@ -69,6 +70,8 @@ class World:
         self.missed = ()
         self.skipped = frozenset()  # The events below the position when it was bound to their source.
         self.lost = ()  # The events that a restore has removed before their time was written.
+        self.deleted = frozenset()  # The events of deleted time ranges.
+        self.has_refreshed = False
         self.event_count = 0
         self.backup = None
 
@@ -103,6 +106,34 @@ class World:
         self.expired_ms = TIMESTAMP_MS_MIN
         self.expired_offsets = ()
         self.lost = ()
+
+    def delete(self, age_ms, width_ms):
+        span = TimeRange(first_ms=self.closed_ms - age_ms, end_ms=self.closed_ms - age_ms + width_ms)
+        self.deleted |= {event for event in self.events if span.covers(event.time_ms)}
+        self.events = tuple(event for event in self.events if event not in self.deleted)
+        query = self.definition.query
+        self.position = add_marks(self.position, query, find_affected(query, [(span.first_ms, span.end_ms)]))
+
+    def refresh(self, age_ms, width_ms):
+        """Replace the rows of a range if the real rules allow it, and check that this loses none."""
+        position, query = self.position, self.definition.query
+        source = SourceState(self.ends, self.closed_ms, self.expired_ms)
+        wanted = TimeRange(first_ms=self.closed_ms - age_ms, end_ms=self.closed_ms - age_ms + width_ms)
+        span = refresh_rules.choose_span(query, position, wanted)
+        is_running = decide(position, self.definition, source).action is Action.INSPECT
+        if span.is_empty or not is_running or position.partial_offsets or position.is_blocked:
+            return
+        losses = refresh_rules.list_losses(query, position, source, ())
+        if refresh_rules.explain_losses("v", self.definition, span, losses):
+            return
+        rows = tuple(event for event in self._select(span) if event.is_below(position.offsets))
+        replaced = {event for event in self.written if span.covers(event.time_ms)}
+        assert replaced - self.deleted <= set(rows), "a refresh loses an event"
+        self.written = tuple(event for event in self.written if event not in replaced) + rows
+        self.missed = tuple(event for event in self.missed if not span.covers(event.time_ms))
+        self.position = refresh_rules.clear_faults(position, query, span)
+        self.has_refreshed = True
+        self._check_accounts()
 
     def block(self):
         self.position = positions.block(self.position)
@@ -231,7 +262,11 @@ class World:
         position = self.position
         processed = self.written + self.missed
         assert len(set(processed)) == len(processed), "an event is processed twice"
-        assert position.missed.count == len(self.missed), "the count of missed events is wrong"
+        # A refresh of a part of the missed events cannot lower their count.
+        is_upper_bound = self.has_refreshed and position.missed.count > len(self.missed)
+        assert is_upper_bound or position.missed.count == len(self.missed), "the count of missed events is wrong"
+        for event in self.deleted.intersection(self.written):
+            assert any(first <= event.time_ms < end for first, end in position.outdated), "a deletion has no mark"
         for event in self.missed:
             assert any(first <= event.time_ms < end for first, end in position.list_missed()), "a miss has no range"
         for event in self.events:

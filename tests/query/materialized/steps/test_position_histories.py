@@ -1,4 +1,4 @@
-"""Interleaves the transitions of a position with crashes, replacements, restores, retention and late events."""
+"""Interleaves the transitions of a position with crashes, replacements, restores, retention, late events and deletions."""
 
 import random
 from copy import copy
@@ -12,6 +12,7 @@ from tests.query.materialized.steps.position_model import LATENESS_MS, PARTITION
 
 KINDS = (QueryKind.ROW, QueryKind.DEDUPLICATION, QueryKind.WINDOW)
 SMALL_STEP = StepOptions(width_ms=1, straggler_count=1, rows_per_ms_max=1)
+STATES = ("partial_offsets", "resumed_offsets", "outdated", "refresh_count")
 OPERATIONS = (
     ("step", SMALL_STEP),
     ("step", StepOptions(racing_event=(-4, 0))),
@@ -42,6 +43,8 @@ def draw_operation(rng):
         ("replace_query",): 1,
         ("recreate_source",): 0.5,
         ("block",): 0.5,
+        ("delete", rng.choice((2, 5, 9)), rng.choice((1, 4))): 1,
+        ("refresh", rng.choice((2, 5, 9)), rng.choice((1, 4, 9))): 1.5,
         ("back_up",): 1.5,
         ("restore",): 1,
     }
@@ -61,7 +64,7 @@ def run_seeds(kind, seed_count):
         world = World(kind)
         for _ in range(40):
             apply(world, draw_operation(rng))
-            reached |= {name for name in ("partial_offsets", "resumed_offsets") if getattr(world.position, name)}
+            reached |= {name for name in STATES if getattr(world.position, name)}
             reached |= {name for name in ("gaps", "missed", "incomplete") if getattr(world.position, name).count}
         world.finish()
     return reached
@@ -92,7 +95,7 @@ def test_every_short_history_accounts_for_each_event_once(kind):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_long_random_histories_account_for_each_event_once(kind):
-    expected = {"gaps", "missed", "incomplete", "resumed_offsets"}
+    expected = {"gaps", "missed", "incomplete", "resumed_offsets", "outdated", "refresh_count"}
     if kind is not QueryKind.WINDOW:
         expected.add("partial_offsets")
     assert run_seeds(kind, 150) == expected
