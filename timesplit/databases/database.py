@@ -622,7 +622,8 @@ class Database:
         - `parameters` is a list for `?` and `$1`, or a mapping for `$name`.
         - `tables` names local pandas, Polars or Arrow tables that the statement can read, up to 1 MB as JSON.
         - A sum of integers is a decimal with 38 digits. With `native_types`, such a column is int64 if its values fit.
-        - CREATE and DROP MATERIALIZED VIEW return an empty table, and can fail like `create_topic` and `delete_topic`.
+        - CREATE, DROP and REFRESH MATERIALIZED VIEW return an empty table, and can fail like `create_topic` and
+          `delete_topic`.
 
         Raises InvalidQueryError, QueryTooLargeError, or InvalidArgumentError if `tables` is invalid or the `sql` extra
         is not installed.
