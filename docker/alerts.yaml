@@ -287,7 +287,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The materialized view {{ $labels.topic }} has missed late events in the last hour"
-          description: Replace it with a higher delay.ms to wait for such events, or drop and create it to include these.
+          description: Replace it with a higher delay.ms to wait for such events, or run REFRESH MATERIALIZED VIEW for their time.
           manual: docs/guides/materialized-views.md#late-events
       - alert: TimesplitMaterializedViewSkipped
         expr: >-

@@ -56,6 +56,6 @@ def _make_advice(view: str) -> TopicWarning:
         cause="the materialized view casts bytes to text with escapes",
         message=f"The materialized view {view!r} was created by an earlier release, and casts a key, a value or a"
         r" header to text with escapes, so that 'Köln' becomes 'K\xC3\xB6ln'. To get UTF-8 in new rows, run CREATE OR"
-        " REPLACE MATERIALIZED VIEW with the same query. To correct the stored rows too, drop and create the view.",
+        " REPLACE MATERIALIZED VIEW with the same query. To correct the stored rows too, then refresh the view.",
         affects_result=False,
     )

@@ -12,6 +12,7 @@ from store.model.events import TIMESTAMP_MS_MIN
 from store.model.timestamps import format_timestamp_ms
 
 from ..api.materialized import ViewPosition
+from ..api.time_grids import FIRST_MS
 from ..cluster.catalog import Catalog
 from ..streams.deletion_marks import mark_deletions, note_deletions
 from .topics import SurvivingTopic
@@ -26,6 +27,7 @@ def reconcile_view(catalog: Catalog, topic: SurvivingTopic) -> None:
         chain.view_position = None
         return
     position = _derive_position(topic, chain.view_position or ViewPosition())
+    position = _record_lost_refreshes(catalog, topic, position)
     position = mark_deletions(catalog, definition.query, position)
     # The surviving catalog may be older than the position, and will then use the position's numbers again.
     position = note_deletions(catalog, replace(position, deletion_numbers=()), position.source_id)
@@ -41,6 +43,16 @@ def reconcile_view(catalog: Catalog, topic: SurvivingTopic) -> None:
     report.notes.append(
         f"The materialized view is blocked until you run CREATE OR REPLACE MATERIALIZED VIEW. It then {sequel}."
     )
+
+
+def _record_lost_refreshes(catalog: Catalog, topic: SurvivingTopic, position: ViewPosition) -> ViewPosition:
+    """Record a gap where the ledger deletes the old rows of a refresh whose new rows the surviving log may lack."""
+    gaps = position.gaps
+    for entry in catalog.get_ledger(topic.record.topic_id).list_deletions():
+        is_refresh = entry.record_count == 0  # A client's deletion has a count.
+        if entry.scope is not None and is_refresh and entry.to_erasure(0).end_offset >= topic.partitions[0].end_offset:
+            gaps = gaps.add(1, max(entry.scope.first_ms, FIRST_MS), entry.scope.end_ms)
+    return replace(position, gaps=gaps)
 
 
 def _derive_position(topic: SurvivingTopic, position: ViewPosition) -> ViewPosition:

@@ -125,7 +125,7 @@ class LogRecorder:
                 self._world.trace("step", command.topic_id.hex(), command.position, len(own))
 
     def _delete(self, topic_id: bytes, partition: int, erasures: Iterable[Erasure]) -> None:
-        """Remove the events of deleted time ranges from the model. Erased keys stay, and the checkers allow for them."""
+        """Remove the events of deleted time ranges from the model. Those of erased keys stay."""
         for deletion in erasures:
             if deletion.scope is None or topic_id not in self._logs:
                 continue

@@ -108,3 +108,22 @@ async def test_a_rebuild_continues_after_the_uploaded_rows_or_starts_again(tmp_p
         await advance(one, 3_000, (2_100, 3), names="pv")
         assert await one.rows(name="p") == await one.rows() == [(0, 1), (1_000, 2), (2_000, 3)]
         assert (await one.position("p")).skipped_before_ms == START_MS + 2_000
+
+
+async def test_a_recovery_keeps_the_marks_of_deletions_and_reports_a_lost_refresh(tmp_path):
+    stages = Stages(tmp_path / "stages")
+    async with running(stages.folder) as one:
+        await one.create_source(partitions=1)
+        for name, query in QUERIES.items():
+            await one.define(query, name)
+        stages.shards = {name: one.node.catalog.find_topic(name).shards[0] for name in "tvw"}
+        await advance(one, 3_000, (100, 1), (1_100, 2), (2_100, 3), names="vw")
+        copy_running(stages.folder / "node3", stages.folder / "early")
+        await one.delete(1_000, 2_000)
+        await one.refresh(0, 1_000)
+    shutil.copytree(stages.folder / "node3", stages.folder / "last")
+    recover(assemble(stages, tmp_path, {stages.shards["v"]: "early"}))
+    async with running(tmp_path) as one:
+        await resume(one, SUMS, "v")
+        assert [warning.code for warning in await one.list_warnings("v", 0, 1_000)] == ["view_skipped_events"]
+        assert "view_deleted_events" in [warning.code for warning in await one.list_warnings("v", 1_000, 2_000)]

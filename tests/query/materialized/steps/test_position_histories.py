@@ -1,4 +1,4 @@
-"""Interleaves the transitions of a position with crashes, replacements, restores, retention, late events and deletions."""
+"""Interleaves the transitions of a position with crashes, replacements, restores, losses and late events."""
 
 import random
 from copy import copy

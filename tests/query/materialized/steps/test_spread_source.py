@@ -140,3 +140,28 @@ async def test_current_rows_combine_late_events_with_evicted_history(tmp_path):
         for one in served:
             assert await read(one) == await read(one, "unwritten") == sums
             assert await one.list_problems(f"FROM {CURRENT}") == []
+
+
+@pytest.mark.system
+@pytest.mark.real_time
+async def test_every_node_warns_of_a_deletion_at_once_and_accepts_the_refresh(tmp_path):
+    async with spread_cluster(tmp_path, 2, MemoryBucket().settings()) as nodes, AsyncExitStack() as stack:
+        served = [await stack.enter_async_context(serve_views(nodes.node(at), tmp_path / f"node{at}")) for at in (1, 2)]
+        await create_history(nodes, 3, ((1,), (2,)))
+        await served[0].define("SELECT _ts, n FROM s")
+        for one in served:
+            one.views.scheduler.start()
+        count = "SELECT count(*), sum(n) FROM {}"
+
+        async def has_all():
+            return await served[0].query(count.format("v")) == await served[0].query(count.format("s"))
+
+        await nodes.wait_for(has_all, "the backfill")
+        times_ms = sorted({row["_ts"] - START_MS for row in nodes.rows["s"]})
+        for time_ms, (one, other) in zip(times_ms, (served, served[::-1]), strict=False):
+            await one.delete(time_ms, time_ms + 1, "s")
+            [warning] = await other.list_warnings("v", time_ms, time_ms + 1)
+            assert warning.code == "view_deleted_events"
+            await other.refresh(time_ms, time_ms + 1)
+            assert await one.list_warnings("v", time_ms, time_ms + 1) == []
+            assert await has_all()
