@@ -46,6 +46,7 @@ EXAMPLES = {
     "CREATE OR REPLACE MATERIALIZED VIEW": (
         "query 'CREATE OR REPLACE MATERIALIZED VIEW copied AS SELECT _ts, qty FROM orders WHERE qty > 0'"
     ),
+    "REFRESH MATERIALIZED VIEW": "query \"REFRESH MATERIALIZED VIEW copied FROM '2026-01-06' TO '2026-01-07'\"",
     "DROP MATERIALIZED VIEW": "query 'DROP MATERIALIZED VIEW copied'",
     "watermark": "watermark orders",
     "splits": "splits orders",
@@ -155,6 +156,10 @@ def test_a_command_succeeds_with_the_listed_acls_and_is_denied_without_any_one_o
     assert listed.keys() == EXAMPLES.keys()
     faults = []
     for name, line in EXAMPLES.items():
+        if name == "REFRESH MATERIALIZED VIEW":
+            # It runs as the view's owner, who must keep the ACLs that the user of the examples loses.
+            replacement = "CREATE OR REPLACE MATERIALIZED VIEW copied AS SELECT _ts, qty FROM orders"
+            administrator.post("/sql", json={"q": replacement}).raise_for_status()
         for acl in sorted(listed[name]):
             result = run_with(listed[name] - {acl}, line)
             if result.code == 0 or "authoriz" not in result.err.lower():
