@@ -23,7 +23,7 @@ from ..errors import BatchError, DamagedPackError, DamagedRunError, PackError
 from ..limits.open_files import CachedFile
 from ..model.blocks import Int64Array
 from ..model.byte_spans import Spans
-from ..packs.format import DEFAULT_LEVEL
+from ..packs.format import DEFAULT_LEVEL, verify_frame
 from ..packs.reader import PackFile
 from ..packs.rewrite import PackRewrite, rewrite_packs
 from ..packs.writer import ArrivedBatch, PackFrame, PackWriter, build_frame, build_frames, find_frame_edges
@@ -138,7 +138,7 @@ def _build_frames(
 
 def _write(path: Path, pack_frames: Iterable[PackFrame]) -> int:
     """Write frames to a durable pack, verify it by reading it back, and return its size."""
-    crcs: list[int] = []
+    crcs: list[int | None] = []
     with PackWriter(path) as writer:
         for frame in pack_frames:
             writer.add(frame)
@@ -148,16 +148,25 @@ def _write(path: Path, pack_frames: Iterable[PackFrame]) -> int:
     return size_bytes
 
 
-def _verify(path: Path, crcs: list[int]) -> None:
+def _verify(path: Path, crcs: list[int | None]) -> None:
     """Verify a pack's frames against their CRCs. On a mismatch, delete the file and raise PackError."""
     try:
         pack = PackFile(path)
-        is_same = not pack.is_recovered and [crc32c(pack.read(row)) for row in range(len(pack.footer.heads))] == crcs
+        is_whole = not pack.is_recovered and len(pack.footer.heads) == len(crcs)
+        is_same = is_whole and all(_is_frame_intact(pack, row, raw_crc) for row, raw_crc in enumerate(crcs))
     except DamagedPackError:
         is_same = False
     if not is_same:
         path.unlink()
         raise PackError(f"Pack {path.name} failed verification: the data read back differs from what was written.")
+
+
+def _is_frame_intact(pack: PackFile, row: int, raw_crc: int | None) -> bool:
+    """Check one frame. Raises DamagedPackError."""
+    if raw_crc is not None:
+        return crc32c(pack.read(row)) == raw_crc
+    verify_frame(pack.footer.head(row), pack.read_stored(row))
+    return True
 
 
 def _iter_whole_frames(blocks: Iterable[Int64Array]) -> Iterator[tuple[Int64Array, Int64Array]]:

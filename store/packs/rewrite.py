@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
-from crc32c import crc32c
 
 from ..errors import BatchError
 from ..limits.job_buffers import scale_buffer
@@ -18,7 +17,7 @@ from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from ..records.batches import BatchHeader, split_batches, time_bounds
 from ..records.erasures import Erasure, ErasureList, erase_from_batches, may_overlap
 from .compaction import KEYS_MAX, CompactionPolicy, StoredBatch, compact_batches
-from .format import FRAME_BYTES, NEVER, FrameHeader, decompress_frame
+from .format import FRAME_BYTES, NEVER, FrameHeader, verify_frame
 from .reader import PackFile
 from .writer import FRAME_SPAN_MS, ArrivedBatch, PackFrame, build_frames
 
@@ -133,7 +132,8 @@ def _is_large(frame: _InputFrame) -> bool:
 
 def _copy_frame(frame: _InputFrame) -> PackFrame:
     body = frame.pack.read_stored(frame.row)
-    return PackFrame(frame.head, body, crc32c(decompress_frame(frame.head, body)))
+    verify_frame(frame.head, body)
+    return PackFrame(frame.head, body, None)
 
 
 def _read_piece(frame: _InputFrame) -> ArrivedBatch:

@@ -29,11 +29,15 @@ FRAME_SPAN_MS: Final = 3_600_000
 
 
 class PackFrame(NamedTuple):
-    """A frame ready to write. `raw_crc` covers its uncompressed batches, to verify them when they are read back."""
+    """A frame ready to write. `raw_crc` covers its uncompressed batches, to verify them when they are read back.
+
+    It is None for a frame that is copied from another pack. That was verified when it was first written, so the CRC of
+    its stored bytes is enough.
+    """
 
     head: FrameHeader
     body: bytes
-    raw_crc: int
+    raw_crc: int | None
 
 
 class ArrivedBatch(NamedTuple):

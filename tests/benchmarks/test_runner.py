@@ -48,6 +48,7 @@ TINY = [
     "line_protocol --points 1000 --rounds 1",
     "line_protocol --topics 2",
     "load_rate --rows 1000",
+    "deletion_cost --days 30 --day-events 2000 --deletions 1",
     "long_history --runs 10 --queries 5",
     "lookups --keys 1000 --rounds 2",
     "materialized_views --events 30000 --rounds 1 --topics 2 --rate 100 --window-seconds 2 --seconds 3 --warmup 1",

@@ -13,7 +13,8 @@ from raft.storage.segments import segment_indexes
 from raft.storage.staged_files import FETCHED_SUFFIX
 from store.jobs.erasure_search_job import SearchJob
 from store.jobs.pack_job import PartitionRows
-from store.records.erasures import erasure_end_offset
+from store.model.events import ALL_TIME
+from store.records.erasures import cover_times, erasure_end_offset
 
 from ...shards.shard import Shard
 from ...shards.shard_state import Chain
@@ -58,10 +59,14 @@ def plan_search(shard: Shard, chains: Mapping[int, Chain], erased: Erasures) -> 
     firsts: dict[int, int] = {}
     logged: list[PartitionRows] = []
     segments: set[int] = set()
+    span = cover_times(erased)
     for partition, chain in sorted(chains.items()):
         rows = chain.index.columns_before(END_OF_LOG, 0)
         firsts[partition] = int(rows[0, 3]) if len(rows) else END_OF_LOG
         rows = rows[rows[:, 3] < erasure_end_offset(erased[partition])]
+        if span != ALL_TIME:
+            least_ms, greatest_ms = rows[:, 5], rows[:, 6]
+            rows = rows[(least_ms < span.end_ms) & (span.first_ms <= greatest_ms)]
         segments.update(np.unique(rows[:, 0]).tolist())
         logged.append(PartitionRows.of(partition, np.column_stack([rows, np.zeros(len(rows), np.int64)])))
     paths = {segment: str(Path(shard.group.segment_path(segment)).absolute()) for segment in segments}
