@@ -5,7 +5,8 @@ topic's leader therefore ends an open split whose events have all expired, and s
 an expired newest split. An empty split needs no successor, so an emptied stream causes no further work.
 
 These cuts ask for no watermark. Like any cut, one gets a step of 1 ms if there is no unsealed tick to end it with.
-Events above the watermark cannot be sealed, so they are hidden as DeleteRecords would hide them.
+Events above the watermark cannot be sealed, so they are hidden as DeleteRecords would hide them. That includes all
+events of a stream that has no tick yet. Such a stream is not cut, because its seal would wait for the first tick.
 """
 
 import logging
@@ -52,12 +53,17 @@ class QuietStreams:
         newest = self._time.topics.get_history(topic).last_published
         open_number = 0 if newest is None else newest.number + 1
         limit_ms = min((one for one in self._read_limits_ms(record) if one >= 0), default=None)
+        # A plain topic with `runs.enabled` gets its first tick only from a cut.
+        if topic.is_live and not self._time.topics.last_tick(topic).number:
+            if limit_ms is not None:
+                await self._expire_without_tick(topic)
+            return
         if not self._may_have_work(topic, newest, limit_ms):
             return
         progress = await self._seals.read_sealable(topic)
         if progress is None or self._time.topics.target_split_number(topic) != open_number:
             return
-        if any(one.stable_end < one.committed_offset for one in progress.get_all()):
+        if _has_open_transaction(progress):
             return  # The seal would wait for an open transaction.
 
         if any(one.size_bytes for one in progress.partitions):
@@ -67,6 +73,18 @@ class QuietStreams:
                 await self._cut(topic)
         elif newest is not None:
             await self._expire_sealed(progress, newest, limit_ms)
+
+    async def _expire_without_tick(self, topic: StreamTopic) -> None:
+        """Hide the records of a stream that has no watermark yet. `split.ms` may have closed some of its splits."""
+        was_cut = self._time.topics.target_split_number(topic) > 0
+        if not (was_cut or self._time.sealer.may_have_open_records(topic.topic_id)):
+            return
+        progress = await self._seals.read_sealable(topic)
+        if progress is None or _has_open_transaction(progress):
+            return
+        visible = [one for one in progress.partitions if one.deleted_end < one.committed_offset]
+        if visible:
+            await self._hide_expired(progress, min(one.idle_ms for one in visible))
 
     def _may_have_work(self, topic: StreamTopic, newest: SplitManifest | None, limit_ms: int | None) -> bool:
         """Return False for most streams, without visiting their partitions on other nodes."""
@@ -88,8 +106,8 @@ class QuietStreams:
             if all(one.greatest_ms <= watermark_ms for one in partitions):
                 await self._cut_quiet_stream(topic)
                 return
-            if not is_deleted:
-                await self._hide_expired(progress, newest)
+            if not is_deleted and all(one.split_number == newest.number + 1 for one in partitions):
+                await self._hide_expired(progress, self._measure_age_ms(topic, newest))
         if (is_deleted and newest.row_count) or self._needs_successor(topic, newest):
             await self._cut_quiet_stream(topic)
 
@@ -112,14 +130,14 @@ class QuietStreams:
             return False
         return self._measure_age_ms(topic, newest) > min(limit_ms, topic.split_ms)
 
-    async def _hide_expired(self, progress: TopicProgress, newest: SplitManifest) -> None:
-        """Hide all records of a stream with an empty open split, if both of its time limits have passed for all."""
+    async def _hide_expired(self, progress: TopicProgress, quiet_ms: int) -> None:
+        """Hide all records of a stream that got none for `quiet_ms`, if both of its time limits have passed for all."""
         topic = progress.topic
-        if not self._may_hide(progress, newest):
+        if not self._may_hide(progress, quiet_ms):
             return
         # A change of settings that this node has not applied yet may retain more.
         await self._node.catalog_barrier()
-        if not self._may_hide(progress, newest):
+        if not self._may_hide(progress, quiet_ms):
             return
         for partition, one in enumerate(progress.partitions):
             if one.deleted_end < one.committed_offset:
@@ -127,16 +145,16 @@ class QuietStreams:
                 await self._node.submit(topic.shards[partition], command)
         self._logger.info("Retention of topic %s removed events that the watermark had not reached.", topic.name)
 
-    def _may_hide(self, progress: TopicProgress, newest: SplitManifest) -> bool:
+    def _may_hide(self, progress: TopicProgress, quiet_ms: int) -> bool:
         topic = progress.topic
         record = self._node.catalog.topics.get(topic.topic_id)
         if record is None or not record.expires_newest_split or self._has_dependents(record):
             return False
         limits_ms = self._read_limits_ms(record)
-        if min(limits_ms) < 0 or any(one.split_number != newest.number + 1 for one in progress.partitions):
+        if min(limits_ms) < 0:
             return False
         greatest_ms = max(one.greatest_ms for one in progress.partitions)
-        age_ms = min(self._measure_age_ms(topic, newest), self._node.common_time.read_expiry_ms() - greatest_ms)
+        age_ms = min(quiet_ms, self._node.common_time.read_expiry_ms() - greatest_ms)
         return age_ms > max(limits_ms)
 
     def _has_dependents(self, record: TopicRecord) -> bool:
@@ -165,6 +183,10 @@ class QuietStreams:
         """End the open split, so that its seal takes all events that are final already."""
         tick = self._time.topics.last_tick(topic)
         await self._time.sealer.end_split(topic.topic_id, tick.watermark_ms if tick.number else None, allow_empty=True)
+
+
+def _has_open_transaction(progress: TopicProgress) -> bool:
+    return any(one.stable_end < one.committed_offset for one in progress.get_all())
 
 
 def _has_carried(manifest: SplitManifest) -> bool:

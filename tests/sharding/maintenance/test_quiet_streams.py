@@ -7,6 +7,7 @@ import pytest
 
 from query.materialized.errors import BlockedError
 from sharding.api.sources import Gap
+from sharding.api.topics import NewTopic
 from sharding.cluster.catalog import TopicRecord
 from sharding.topics.deferred_retention import DEFERRAL
 from store.index.tick_emission import ViewKind
@@ -122,6 +123,35 @@ async def test_events_above_the_watermark_expire_with_both_limits_and_stay_unfin
         assert node.view(topic, ViewKind.TIME).high_watermark == 2
         await run_retention(node, topic)
         assert get_last_tick(node, topic) == tick
+
+
+@pytest.mark.parametrize(("history_ms", "left"), [(-2, (0, 0)), (-1, (2, 2))])
+async def test_a_stream_without_a_tick_is_not_cut_and_its_events_expire_with_both_limits(tmp_path, history_ms, left):
+    async with time_node(tmp_path, FakeClock()) as node:
+        limits = {"retention_ms": str(LIMIT_MS), "history_retention_ms": str(history_ms)}
+        topic = await node.create(idle_ms=str(9 * DAY_MS), **limits)
+        # The other partition is empty and not idle, so there is no watermark.
+        await node.append(topic, 0, [node.clock.now_ms() - 9_000, node.clock.now_ms() - 20])
+        await run_retention(node, topic, skip_ms=LIMIT_MS // 2, rounds=1)
+        assert await count(node, topic) == (2, 2)
+        await run_retention(node, topic)
+        assert await count(node, topic) == left
+        assert (get_last_tick(node, topic).number, get_record(node, topic).split_number) == (0, 0)
+
+        await fill(node, topic)
+        await node.seal(topic)
+        assert (await count(node, topic))[0] == left[0] + 4
+
+
+async def test_a_plain_topic_with_runs_is_cut_although_it_has_no_tick(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as node:
+        configs = {"runs.enabled": "true", "retention.ms": str(LIMIT_MS)}
+        await node.node.topic_admin.create_topic(NewTopic(name="plain", partitions=2, configs=configs))
+        topic = node.node.topics.get("plain")
+        await fill(node, topic)
+        await run_retention(node, topic, rounds=6)
+        assert get_record(node, topic).split_number > 0
+        assert await count(node, topic) == (0, 0)
 
 
 async def test_an_event_with_a_later_timestamp_and_an_open_transaction_are_kept(tmp_path):
