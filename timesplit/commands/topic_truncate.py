@@ -12,9 +12,17 @@ from sharding.cluster.view_names import split_view_name
 from sharding.topics.configs import get_config, has_events
 
 from ..clients.errors import KafkaError, RetriesExhaustedError, end_sentence
-from ..clients.http_api import ProblemError
 from ..clients.node_address import NodeTarget
-from ..clients.node_client import ClientError, NodeClient, RetriableError, RetryingClient, Row, get_rows, make_path
+from ..clients.node_client import (
+    ClientError,
+    NodeClient,
+    RetriableError,
+    RetryingClient,
+    Row,
+    get_rows,
+    get_status,
+    make_path,
+)
 from ..clients.retry import call_with_retry
 from .connection_options import node_options, topic_argument
 from .tables import show_json
@@ -24,8 +32,11 @@ if TYPE_CHECKING:
 
 CONSEQUENCES: Final = (
     "The topic keeps its settings, schema, ACLs, consumer groups, end offsets and watermark.",
-    "Materialized views keep their stored rows, and compute further ones without the deleted records.",
     "Edges and clouds keep their own copies, and existing backup generations keep the records.",
+)
+VIEW_ADVICE: Final = (
+    "Materialized views keep their stored rows, and compute further ones without the deleted records. REFRESH cannot"
+    " recompute the truncated time. To start a view anew, run DROP MATERIALIZED VIEW and create it again."
 )
 SYNC_WARNING: Final = (
     "Warning: This topic is synced. Records that it has not sent yet never reach the cloud. Check"
@@ -46,13 +57,16 @@ def command(topic: str, address: NodeTarget, *, is_confirmed: bool, is_json: boo
     _check_can_truncate(client, topic, description)
     partitions = [(topic, index) for index in range(cast("int", description["partitions"]))]
     with open_kafka(client, client.request_object("GET", "/cluster")) as kafka:
+        _flush_buffers(client, topic)
         bounds = kafka.fetch_bounds(partitions)
         ends = {index: one.end for (_, index), one in bounds.items()}
         is_stream = _is_stream(description)
+        # This precedes the query, so that a transaction that commits in between is not missed by both counts.
+        unstable_count = _count_unstable_offsets(kafka, topic, ends) if is_stream else 0
         count = _count_events(client, topic) if is_stream else sum(one.end - one.log_start for one in bounds.values())
-        # The offsets of a plain topic include transaction markers, and aborted or compacted records.
-        amount = f"{'' if is_stream else 'up to '}{count:,} {'record' if count == 1 else 'records'}"
-        _announce(client, topic, amount, is_stream=is_stream)
+        count += unstable_count
+        _announce_count(topic, count, unstable_count, is_stream=is_stream)
+        _announce_consequences(client, topic)
         if not is_confirmed:
             _confirm(topic)
         if client.request_object("GET", make_path("topics", topic))["topic_id"] != description["topic_id"]:
@@ -96,25 +110,75 @@ def _is_stream(description: Row) -> bool:
     return description["schema"] is not None or has_events(configs or {})
 
 
+def _flush_buffers(client: NodeClient, topic: str) -> None:
+    """Commit the inserts that were acknowledged with `ack=buffer`, so that the end offsets include them."""
+    try:
+        client.request("POST", make_path("topics", topic, "flush"))
+    except ClientError as error:
+        if get_status(error) != HTTPStatus.FORBIDDEN:
+            raise
+        click.echo(
+            "Warning: Inserts with ack=buffer that are still buffered will be kept, because flushing them needs Read"
+            f" or Write on topic {topic}.",
+            err=True,
+        )
+
+
+def _count_unstable_offsets(kafka: "KafkaCluster", topic: str, ends: Mapping[int, int]) -> int:
+    """Count the offsets from the last stable offset on, which DeleteRecords deletes although no query sees them."""
+    stable = kafka.fetch_bounds(((topic, index) for index in ends), is_read_committed=True)
+    return sum(max(0, ends[index] - max(one.log_start, one.end)) for (_, index), one in stable.items())
+
+
 def _count_events(client: NodeClient, topic: str) -> int:
     found = client.request_object("GET", make_path("topics", topic, "aggregate"), query={"format": "json"})
     return sum(cast("int", row["count"]) for row in get_rows(found, "rows"))
 
 
-def _announce(client: NodeClient, topic: str, amount: str, *, is_stream: bool) -> None:
+def _announce_count(topic: str, count: int, unstable_count: int, *, is_stream: bool) -> None:
+    # Offsets include transaction markers, and aborted or compacted records.
+    is_exact = is_stream and not unstable_count
+    amount = f"{'' if is_exact else 'up to '}{count:,} {'record' if count == 1 else 'records'}"
     history = ", including its history" if is_stream else ""
     click.echo(f"This deletes {amount} of topic {topic}{history}.", err=True)
+    if unstable_count:
+        click.echo(
+            f"Queries do not show up to {unstable_count:,} of them yet, because they belong to an open transaction or"
+            " were written after it began. They are deleted even if it commits.",
+            err=True,
+        )
+
+
+def _announce_consequences(client: NodeClient, topic: str) -> None:
     for line in CONSEQUENCES:
         click.echo(line, err=True)
+    click.echo(VIEW_ADVICE, err=True)
+    try:
+        if views := _list_dependent_views(client, topic):
+            click.echo(f"These materialized views are computed from {topic}: {', '.join(views)}.", err=True)
+    except ClientError as error:
+        # Truncating a plain topic needs neither SQL nor the Read permission.
+        click.echo(f"The materialized views of {topic} could not be listed: {error}", err=True)
     if _is_synced(client, topic):
         click.echo(SYNC_WARNING, err=True)
+
+
+def _list_dependent_views(client: NodeClient, topic: str) -> list[str]:
+    """Return the readable materialized views that build on a topic, each after its source."""
+    statement = "SELECT name, source FROM information_schema.materialized_views ORDER BY name"
+    found = client.request_object("GET", "/sql", query={"q": statement, "format": "json"})
+    sources = {cast("str", row["name"]): row["source"] for row in get_rows(found, "rows")}
+    names = [topic]
+    for name in names:
+        names.extend(view for view, source in sources.items() if source == name and view not in names)
+    return names[1:]
 
 
 def _is_synced(client: NodeClient, topic: str) -> bool:
     try:
         client.request_object("GET", make_path("topics", topic, "sync"))
     except ClientError as error:
-        if isinstance(cause := error.__cause__, ProblemError) and cause.status == HTTPStatus.NOT_FOUND:
+        if get_status(error) == HTTPStatus.NOT_FOUND:
             return False
         raise
     return True

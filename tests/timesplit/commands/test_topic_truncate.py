@@ -6,12 +6,16 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+import timesplit
 from sharding.api.topics import NewTopic
-from tests.support.view_node import SUMS
+from store.model.events import Record
+from tests.support.server_process import NodeProcess
+from tests.support.transactions import TransactionalProducer
+from tests.support.view_node import START_MS, SUMS
 from tests.timesplit.backups.test_materialized import advance, cluster
 from timesplit.clients.kafka import Commit, KafkaCluster
-from timesplit.clients.node_client import ClientError, NodeClient
-from timesplit.commands import sync, topic_truncate, topics
+from timesplit.clients.node_client import ClientError, NodeClient, get_status
+from timesplit.commands import insert, query, sync, topic_truncate, topics
 
 pytestmark = pytest.mark.real_time
 
@@ -64,6 +68,66 @@ async def test_records_that_arrive_during_the_question_are_kept(tmp_path, monkey
         monkeypatch.setattr(topic_truncate, "_confirm", write_meanwhile)
         assert "(1)" in await run_topics(nodes, "truncate", name)
         assert await one.query(f"SELECT n FROM {name}") == [(4,)]
+
+
+async def test_the_question_counts_the_records_behind_an_open_transaction(tmp_path):
+    async with cluster(tmp_path) as (nodes, one):
+        producer = TransactionalProducer(one.node, "writer")
+        await producer.init(timeout_ms=60_000)
+        record = Record(0, START_MS + 1_100, b"k", b'{"n": 3}')
+        await producer.write(one.node.topics.get("t"), 0, [record], one.node.now_ms())
+        await one.write((1_200, 4), (1_300, 5))
+        output = await run_topics(nodes, "truncate", "t", "--yes")
+        assert "up to 4 records" in output
+        assert "up to 3 of them" in output
+        assert "open transaction" in output
+        await producer.end(is_commit=True)
+        assert await one.query("SELECT n FROM t") == []
+
+
+async def test_buffered_inserts_are_counted_and_deleted(tmp_path):
+    async with cluster(tmp_path) as (nodes, one):
+        await one.create_source("b", configs={"buffer.ms": "60000"})
+        words = ["b", '{"n": 1}', "--ack=buffer", "--http", nodes.addresses[1][1]]
+        assert "Buffered" in (await asyncio.to_thread(CliRunner().invoke, insert.command, words)).output
+        assert "deletes 1 record " in await run_topics(nodes, "truncate", "b", "--yes")
+        await one.node.buffers.flush(one.node.topics.get("b").topic_id)
+        assert await one.query("SELECT n FROM b") == []
+
+
+def test_the_question_names_the_dependent_views_and_how_to_start_them_anew(tmp_path):
+    node = NodeProcess(tmp_path / "data").start()
+    try:
+        with timesplit.connect(f"http://{node.http}") as database:
+            for name in ("t", "other"):
+                database.create_topic(name, schema={"n": "long"})
+        for name, source in {"v": "t", "above": "v", "unrelated": "other"}.items():
+            statement = f"CREATE MATERIALIZED VIEW {name} AS SELECT _ts, n FROM {source}"
+            CliRunner().invoke(query.command, [statement, "--http", node.http], catch_exceptions=False)
+        words = ["truncate", "t", "--yes", "--http", node.http]
+        output = CliRunner().invoke(topics.command, words, catch_exceptions=False).output
+    finally:
+        node.stop()
+    assert ": v, above." in output
+    assert "REFRESH cannot" in output
+    assert "DROP MATERIALIZED VIEW" in output
+
+
+async def test_a_client_that_may_not_flush_gets_a_warning(tmp_path, monkeypatch):
+    request = NodeClient.request
+
+    def forbid_flush(client, method, path, **options):
+        if path.endswith("/flush"):
+            raise ClientError("Forbidden")
+        return request(client, method, path, **options)
+
+    async with cluster(tmp_path) as (nodes, one):
+        await one.node.topic_admin.create_topic(NewTopic(name="plain"))
+        monkeypatch.setattr(NodeClient, "request", forbid_flush)
+        monkeypatch.setattr(topic_truncate, "get_status", lambda error: get_status(error) or 403)
+        output = await run_topics(nodes, "truncate", "plain", "--yes")
+        assert "ack=buffer" in output
+        assert "Truncated" in output
 
 
 async def test_nothing_is_reported_as_truncated_that_was_rejected_or_is_still_visible(tmp_path, monkeypatch):
