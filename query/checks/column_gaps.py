@@ -8,8 +8,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from sharding.api.materialized import StepQuery
+from sharding.api.materialized import Ranges, StepQuery
 from sharding.api.node import NodeApi
+from sharding.streams.deletion_marks import format_refresh
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 from store.model.events import TimeRange
@@ -50,10 +51,12 @@ class ViewGaps:
                 continue
             gaps = self.query.column_gaps.get(key, ())
             if any(max(first_ms, span.first_ms) < min(end_ms, span.end_ms) for first_ms, end_ms in gaps):
-                warnings.append(self._make_warning(column, gaps[-1][1]))
+                warnings.append(self._make_warning(column, gaps))
         return warnings
 
-    def _make_warning(self, column: str, end_ms: int) -> TopicWarning:
+    def _make_warning(self, column: str, gaps: Ranges) -> TopicWarning:
+        end_ms = gaps[-1][1]
+        statement = format_refresh(self.view, max(gaps[0][0], self.expired_ms + 1), end_ms)
         time = format_timestamp_ms(end_ms)
         cause = f"lacks values of {column!r} before {time}, because OR REPLACE added that column or its input"
         return make_warning(
@@ -64,8 +67,9 @@ class ViewGaps:
             cause=f"the materialized view {cause}",
             message=f"The materialized view {self.view!r} {cause}. The query filters, joins, groups or aggregates by"
             f" it, so its result may be wrong. Read only later rows with WHERE _ts >= '{time}', over HTTP with"
-            f" from={time}, or in Python with start='{time}'. To recompute the earlier rows from what the source still"
-            " has, drop and create the view, after the one that it builds on if that has added the column.",
+            f" from={time}, or in Python with start='{time}'. To compute the earlier rows again, as far as the source"
+            " still has their events, refresh any view below it that has added the column, and then run"
+            f" {statement}",
         )
 
 

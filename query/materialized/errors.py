@@ -20,3 +20,7 @@ class WidenedError(BlockedError):
 
 class StaleSnapshotError(Exception):
     """The source changed between the reads of a step, which must be repeated."""
+
+
+class RefreshRejectedError(Exception):
+    """A refresh cannot succeed. The message gives the cause and the remedy."""

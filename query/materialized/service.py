@@ -232,6 +232,8 @@ class MaterializedViews:
     async def _refresh(
         self, name: str, statement: RefreshView, requester: Requester | None, dialect: PostgresDialect | None
     ) -> list[TopicWarning]:
+        from .definition.gap_repairs import refresh_and_close_gaps  # imports Arrow
+
         self._authorize(requester, name, Operation.ALTER, Operation.DELETE)
         wanted = statement.to_range(UTC if dialect is None else dialect.zone)
         view = self._node.topics.find(name)
@@ -239,7 +241,7 @@ class MaterializedViews:
             raise UnknownTopicError(f"The materialized view {name!r} does not exist.")
         if not view.is_materialized:
             raise InvalidQueryError(f"Topic {name!r} is not a materialized view, so it cannot be refreshed.")
-        result = await self._node.materialized.refresh(view.topic_id.bytes, wanted)
+        result = await refresh_and_close_gaps(self._node, self._sql, view, wanted)
         if result.error:
             raise InvalidQueryError(
                 f"Cannot refresh the materialized view {name!r}, which is unchanged. {result.error}"

@@ -68,6 +68,8 @@ class StepQuery(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """The times whose rows lack a column, because it or one of its inputs was added later. Format 9."""
     null_ranges: dict[str, Ranges] = {}
     """The windows in which an aggregate is set to null, because they overlap a gap of its input. Format 9."""
+    former_lookback_ms: int = 0
+    """The longest lookback of the earlier queries, whose rows remain, if it exceeds `lookback_ms`. Format 11."""
 
 
 class Lookup(msgspec.Struct, array_like=True, frozen=True):
@@ -204,6 +206,8 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """The rows of these times may rest on events that have been deleted since. Format 11."""
     refresh_count: int = 0
     """The number of times that REFRESH has replaced rows. Format 11."""
+    deletion_time_ms: int = TIMESTAMP_MS_MIN
+    """When the latest deletion that `outdated` includes was made. Unlike a number, it outlasts a restore. Format 11."""
 
     def list_missed(self) -> Ranges:
         """Return ranges that cover the missed events. Before data format 9, only their extremes are known."""
@@ -224,7 +228,9 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
         )
 
     def drop_format_11(self) -> ViewPosition:
-        return msgspec.structs.replace(self, deletion_numbers=(), outdated=(), refresh_count=0)
+        return msgspec.structs.replace(
+            self, deletion_numbers=(), outdated=(), refresh_count=0, deletion_time_ms=TIMESTAMP_MS_MIN
+        )
 
     @property
     def written_before_ms(self) -> int:

@@ -167,6 +167,10 @@ class TopicAdminApi(Protocol):
         """Return whether all nodes can read data format 10."""
         ...
 
+    async def supports_format_11(self) -> bool:
+        """Return whether all nodes can read data format 11."""
+        ...
+
     async def supports_text_numbers(self) -> bool:
         """Return whether all nodes know the setting `schema.text.numbers`."""
         ...

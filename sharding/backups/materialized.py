@@ -95,6 +95,7 @@ def _is_valid(saved: SavedView) -> bool:
     offsets = [*position.offsets, *position.partial_offsets, *position.resumed_offsets]
     offsets += [offset for past in position.past_positions for offset in past.offsets]
     counts = [grid.width_ms - 1, grid.months, query.lookback_ms, *offsets, *(one.count for one in tallies)]
+    counts.append(query.former_lookback_ms)
     times = [grid.origin_ms, grid.origin_months, *(one for one in astuple(position) if isinstance(one, int))]
     times += [ms for one in tallies for ms in (one.first_ms, one.end_ms)]
     ranges = [*query.column_gaps.items(), *query.null_ranges.items()]

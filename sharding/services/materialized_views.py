@@ -35,7 +35,7 @@ from ..runtime.rpc_codecs import Msgpack
 from ..shards.commands.erase import ERASURES_MAX, ReopenErasures
 from ..shards.commands.materialized import SetViewPosition
 from ..shards.read_barriers import wait_for_barrier
-from ..streams.deletion_marks import mark_deletions, note_deletions
+from ..streams.deletion_marks import mark_deletions, mark_deletions_since_backup, note_deletions
 from ..streams.time_services import TimeServices
 
 COMMIT_TIMEOUT_S: Final = 15.0
@@ -161,6 +161,7 @@ class MaterializedViewStore:
 
     def mark_deletions(self, definition: ViewDefinition, position: ViewPosition) -> ViewPosition:
         catalog = self._access.catalog
+        position = mark_deletions_since_backup(catalog, definition, position)
         # A view that is new, or has been given another source, has no rows from the earlier deletions of that.
         return note_deletions(catalog, mark_deletions(catalog, definition.query, position), definition.source_id)
 

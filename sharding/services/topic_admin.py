@@ -13,6 +13,7 @@ from store.model.ticks import LatePolicy
 from store.runs.manifest import SplitManifest
 
 from ..api.configs import ConfigEntry
+from ..api.erasures import DELETION_MIN_FORMAT
 from ..api.materialized import MATERIALIZED_MIN_FORMAT, ZONE_MIN_FORMAT
 from ..api.mirrors import MIRROR_MIN_FORMAT
 from ..api.sources import CHANNELS_MAX
@@ -162,6 +163,9 @@ class TopicAdmin:
 
     async def supports_format_10(self) -> bool:
         return await self._formats.wait_if_supported(DEFERRED_RETENTION_MIN_FORMAT)
+
+    async def supports_format_11(self) -> bool:
+        return await self._formats.wait_if_supported(DELETION_MIN_FORMAT)
 
     async def supports_text_numbers(self) -> bool:
         return await self._formats.wait_if_supported(TEXT_NUMBERS_MIN_FORMAT)

@@ -25,6 +25,7 @@ def list_view_warnings(name: str, kind: QueryKind, position: ViewPosition, span:
         " includes them in the windows that the source still has whole, unless the query or the joined rows have"
         " changed."
     )
+    caveat = _describe_truncation(position)
     missed = position.missed
     if kind is QueryKind.WINDOW and not intersect_ranges(position.list_missed(), ((span.first_ms, span.end_ms),)):
         missed = Tally()
@@ -34,7 +35,7 @@ def list_view_warnings(name: str, kind: QueryKind, position: ViewPosition, span:
             missed,
             f"lacks {position.missed.count:,} of its source's events, which arrived after their rows were final",
             (
-                f"Replace it with a higher delay.ms to wait for such events. {inclusion} To store them, run"
+                f"Replace it with a higher delay.ms to wait for such events. {inclusion}{caveat} To store them, run"
                 f" {_format_remedy(name, missed)}"
             ),
         ),
@@ -97,6 +98,16 @@ def list_view_warnings(name: str, kind: QueryKind, position: ViewPosition, span:
     ]
 
 
+def _describe_truncation(position: ViewPosition) -> str:
+    """The position counts the records that DeleteRecords has removed, but does not have their times."""
+    if not position.deleted_count:
+        return ""
+    return (
+        " Its source has been truncated. If that has removed events of these times, a refresh fails, and you must drop"
+        " the view and create it again instead."
+    )
+
+
 def _format_remedy(name: str, tally: Tally) -> str:
     return format_refresh(name, tally.first_ms, tally.end_ms) if tally.count else ""
 
@@ -107,6 +118,7 @@ def _list_deletion_warnings(name: str, position: ViewPosition, span: TimeRange) 
         return []
     statements = "; ".join(format_refresh(name, *mark) for mark in marks[:STATEMENTS_MAX])
     advice = "Load any corrected events, and refresh any view below it that has this warning."
+    advice += _describe_truncation(position)
     if len(marks) > STATEMENTS_MAX:
         advice += f" This concerns {len(marks)} ranges, of which the first {STATEMENTS_MAX} follow."
     cause = "has rows that were computed from events that have been deleted since"

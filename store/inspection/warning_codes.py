@@ -326,7 +326,7 @@ class WarningCode(Enum):
         Area.VIEWS,
         "missing",
         "The query filters, joins, groups or aggregates by a column that is null before `OR REPLACE` added it.",
-        "Limit `_ts` as the warning says, or drop and create the view.",
+        "Limit `_ts` as the warning says, or run the `REFRESH MATERIALIZED VIEW` statement that it names.",
     )
     VIEW_ESCAPED_BYTES = Explanation(
         Area.VIEWS,
@@ -363,7 +363,7 @@ class WarningCode(Enum):
         Area.DEFINITIONS,
         "missing",
         "`OR REPLACE` has added a column, which is null in the earlier rows.",
-        "To compute those too, drop and create the view.",
+        "To compute those too, run the `REFRESH MATERIALIZED VIEW` statement that the notice names.",
     )
     BLOCKED_DEPENDENT = Explanation(
         Area.DEFINITIONS,

@@ -17,6 +17,7 @@ from sharding.api.time_grids import compute_longest_ms, consists_of, is_same_gri
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import ShardingError
+from sharding.streams.deletion_marks import format_refresh
 from sharding.streams.runs.retention import HistoryBounds
 from sharding.topics.configs import TEXT_NUMBERS, parse_topic_schema, schema_configs
 from sharding.topics.text_numbers import mark_text_numbers
@@ -89,6 +90,9 @@ async def plan_replacement(
     stored = view.schema
     assert stored is not None, "A materialized view always has a schema."
     after = _make_version(view, before, built.definition)
+    former_lookback_ms = max(before.query.lookback_ms, before.query.former_lookback_ms)
+    if former_lookback_ms > after.query.lookback_ms and await node.topic_admin.supports_format_11():
+        after = replace(after, query=replace(after.query, former_lookback_ms=former_lookback_ms))
     marked = mark_text_numbers(built.text_numbers)[TEXT_NUMBERS] if built.text_numbers else None
     marks = [] if marked == view.configs.get(TEXT_NUMBERS) else [(TEXT_NUMBERS, marked)]
     schema = _extend_schema(view.name, stored, built.schema, keeps_doubles=_reads_guessed(node, after))
@@ -145,7 +149,8 @@ def list_added_columns(node: NodeApi, view: str, before: ViewDefinition) -> list
             cause=f"added {name}",
             affects_result=False,
             message=f"The new column {name!r} has values from {format_timestamp_ms(ranges[-1][1])} on, and is null in"
-            f" earlier rows. To recompute them from what the source still has, drop {view!r} and create it again.",
+            f" earlier rows. To compute it for those, as far as the source still has their events, run"
+            f" {format_refresh(view, ranges[0][0], ranges[-1][1])}",
         )
         for name, ranges in gaps.items()
         if name not in before.query.columns

@@ -2,6 +2,7 @@
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
+from collections import Counter
 from collections.abc import Set as AbstractSet
 from contextlib import aclosing
 
@@ -12,9 +13,11 @@ from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from store.index.selected_source import RangeSelection
 from store.model.events import TimeRange
+from store.model.timestamps import format_timestamp_ms
 
 from ...sql.binding.overlays import SelectedEvents
 from ...sql.syntax.quoting import quote_name
+from ..errors import RefreshRejectedError
 from .step_context import StepContext
 
 RowId = tuple[int, bytes | None]
@@ -38,6 +41,13 @@ class ErasedRows:
             return table
         stored = await self._read_stored(span, erased)
         rows = _list_rows(table[query.time_column], table["_key"])
+        for row, count in Counter(row for row in rows if row in stored).items():
+            if count > stored[row]:
+                raise RefreshRejectedError(
+                    f"A key that was erased only in the view has rows at {format_timestamp_ms(row[0])} that may be from"
+                    " before and from after the erasure, so the erased ones could return. Refresh the ranges before"
+                    " and after that time."
+                )
         return table.filter(pa.array([row[1] not in erased or row in stored for row in rows]))
 
     def _is_erased(self, key: bytes) -> bool:
@@ -49,11 +59,11 @@ class ErasedRows:
         source_ms = store.find_erasure_ms(definition.source_id, key) if definition.query.keeps_key else None
         return source_ms is None or source_ms < erased_ms
 
-    async def _read_stored(self, span: TimeRange, keys: AbstractSet[bytes]) -> AbstractSet[RowId]:
+    async def _read_stored(self, span: TimeRange, keys: AbstractSet[bytes]) -> Counter[RowId]:
         sql = self._context.sql
         text = f"SELECT _ts, _key FROM {quote_name(self._view.name)} ORDER BY _ts"  # noqa: S608 - the name is quoted
         overlays = {self._view.name: SelectedEvents(RangeSelection([(span.first_ms, span.end_ms)]))}
-        stored: set[RowId] = set()
+        stored: Counter[RowId] = Counter()
         with sql.admission.open(VIEWS):
             # The owner needs no Read on the view.
             result = await sql.query(text, (), None, overlays=overlays)

@@ -30,7 +30,7 @@ from store.model.events import ALL_TIME, TimeRange
 
 from ...sql.syntax.errors import DuckDbError, SqlEndedError, SqlMissingError
 from ..definition.pins import describe_failure
-from ..errors import BlockedError, StaleSnapshotError
+from ..errors import BlockedError, RefreshRejectedError, StaleSnapshotError
 from . import positions, refresh_rules
 from .decisions import Action, decide
 from .erased_rows import ErasedRows
@@ -44,10 +44,6 @@ PREPARATION_S_MAX: Final = 120.0
 """The time for all that precedes the commit. The view's own steps wait meanwhile."""
 OVERFLOWS_MAX: Final = 6
 """The number of times that a range is halved to find a shorter one whose rows fit."""
-
-
-class _RejectedError(Exception):
-    """The refresh cannot succeed. The message gives the cause and the remedy."""
 
 
 class _Replacement(NamedTuple):
@@ -72,7 +68,15 @@ async def refresh_view(context: StepContext, topic_id: UUID, wanted: TimeRange) 
         )
     except (InvalidQueryError, QueryTooLargeError) as error:
         cause = f"Its query fails: {describe_failure(context.definition, error)}"
-    except (_RejectedError, ShardingError, StoreError, OSError, SqlEndedError, SqlMissingError, DuckDbError) as error:
+    except (
+        RefreshRejectedError,
+        ShardingError,
+        StoreError,
+        OSError,
+        SqlEndedError,
+        SqlMissingError,
+        DuckDbError,
+    ) as error:
         cause = format_cause(error)
     return RefreshResult(wanted, error=cause)
 
@@ -89,7 +93,7 @@ async def _repeat_attempts(context: StepContext, topic_id: UUID, wanted: TimeRan
                     await node.materialized.catch_up()
                     view = await open_stream(node, node.topics.get_by_id(topic_id).name)
                     if node.materialized.list_definitions().get(view.topic.name) != context.definition:
-                        raise _RejectedError("It was replaced meanwhile. Repeat the statement.")
+                        raise RefreshRejectedError("It was replaced meanwhile. Repeat the statement.")
                     source = await open_stream(node, context.get_source().name)
                     refresh = _Refresh(context, view.topic, source)
                     first_ends = first_ends or await refresh.read_ends()
@@ -134,7 +138,7 @@ class _Refresh(Step):
         self._check_allowed()
         obstacle = self._store.find_refresh_obstacle(self._view.topic_id.bytes)
         if obstacle:
-            raise _RejectedError(obstacle)
+            raise RefreshRejectedError(obstacle)
         before = self.position
         source = await self._read_source()
         await self._check_lookups(source)
@@ -178,7 +182,9 @@ class _Refresh(Step):
 
     async def _check_lookups(self, source: SourceState) -> None:
         if source.lookups.wait is not None:
-            raise _RejectedError(f"A lookup table is behind. {source.lookups.wait.message} Then repeat the statement.")
+            raise RefreshRejectedError(
+                f"A lookup table is behind. {source.lookups.wait.message} Then repeat the statement."
+            )
         await self._lookups.check()
 
     async def _check_source(self, position: ViewPosition, source: SourceState, span: TimeRange) -> None:
@@ -191,7 +197,7 @@ class _Refresh(Step):
         cause = refresh_rules.explain_losses(self._view.name, self._definition, span, losses)
         cause = cause or refresh_rules.explain_marked_source(self._definition, span, source.upstream)
         if cause:
-            raise _RejectedError(cause)
+            raise RefreshRejectedError(cause)
 
     async def _has_stragglers(self, span: TimeRange, first_ends: Sequence[int], source: SourceState) -> bool:
         needed = refresh_rules.find_input_span(self._query, span)
@@ -221,6 +227,6 @@ class _Refresh(Step):
             overflow_count += 1
             if overflow_count > OVERFLOWS_MAX:
                 limit = f"{STEP_BYTES}, which is {bytes_max}"
-                raise _RejectedError(refresh_rules.explain_large_rows(self._view.name, span, done_ms, limit))
+                raise RefreshRejectedError(refresh_rules.explain_large_rows(self._view.name, span, done_ms, limit))
             budget.halve_range(TimeRange(first_ms=max(done_ms, piece.end_ms - width_ms), end_ms=piece.end_ms))
         return rows

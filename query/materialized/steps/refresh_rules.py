@@ -36,7 +36,7 @@ def list_losses(query: StepQuery, position: ViewPosition, source: SourceState, d
     expiry = "retention" if source.upstream is None else "retention or a gap in its rows"
     return {
         expiry: subtract_ranges(((TIMESTAMP_MS_MIN, TIMESTAMP_MS_MAX),), whole),
-        "DeleteRecords": find_affected(query, deleted),
+        "DeleteRecords": find_affected(replace(query, former_lookback_ms=0), deleted),
         "a restore": unite_ranges([(position.incomplete.first_ms, position.incomplete.end_ms)]),
         "a replacement or a recovery": unite_ranges([(TIMESTAMP_MS_MIN, replaced_ms)]),
     }
@@ -50,9 +50,12 @@ def explain_losses(name: str, definition: ViewDefinition, span: TimeRange, losse
         return ""
     lost = unite_ranges(lost_range for ranges in losses.values() for lost_range in ranges)
     intact = subtract_ranges(wanted, lost)
-    remedy = "To remove the stored rows instead, run `timesplit delete` on the materialized view."
+    remedy = (
+        "To compute all rows from the events that it has now, drop the view and create it again. That loses the rows"
+        " whose events are gone."
+    )
     if intact:
-        remedy = f"It has all events for a part of the range: {format_refresh(name, *intact[-1])}"
+        remedy += f" Or refresh a part of the range for which it has all events: {format_refresh(name, *intact[-1])}"
     return f"Its source {definition.source!r} has lost events of this range to {' and to '.join(causes)}. {remedy}"
 
 

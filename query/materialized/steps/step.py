@@ -154,7 +154,12 @@ class Step:
                 bounds = find_bounds(before, self._definition, confirmed)._replace(is_held=True)
                 stragglers = await self._find_stragglers(search, confirmed.ends)
 
-        position = replace(before, deletion_numbers=marked.deletion_numbers, outdated=marked.outdated)
+        position = replace(
+            before,
+            deletion_numbers=marked.deletion_numbers,
+            deletion_time_ms=marked.deletion_time_ms,
+            outdated=marked.outdated,
+        )
         position = positions.inherit_faults(position, self._query, source.upstream)
         losses = await self._read_losses(before, source, bounds.intact_ms)
         position = positions.record_losses(position, self._definition, source, losses)

@@ -330,3 +330,56 @@ async def test_a_refresh_fails_for_a_lagging_table_a_synced_view_and_an_older_fo
             assert "synced" in one.node.materialized.find_refresh_obstacle(one.node.topics.get("v").topic_id.bytes)
         monkeypatch.setattr(one.node.shard_access, "may_use", lambda number: number < 11)
         assert "format 11" in await fail_to_refresh(one)
+
+
+async def test_after_a_truncation_the_warning_and_the_failure_name_a_remedy_that_works(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        await one.node.partitions.get(one.node.topics.get("t"), 0).raise_log_start(4)
+        await one.write((100, 10), (3_100, 80))
+        await one.catch_up()
+        [warning] = await one.list_warnings("v")
+        for message in (warning.message, await fail_to_refresh(one)):
+            assert "drop the view and create it again" in message
+            assert "timesplit delete" not in message
+        await one.execute("DROP MATERIALIZED VIEW v")
+        await one.define(SUMS)
+        await one.catch_up()
+        assert (await one.rows(), await list_codes(one)) == ([(0, 10), (3_000, 80)], [])
+
+
+async def test_a_deletion_marks_the_rows_of_a_former_longer_pattern(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one, QUERIES["pattern"])
+        for within_ms in ("200", "100"):
+            await one.define(QUERIES["pattern"].replace("1500", within_ms))
+        await one.delete(1_050, 1_150)
+        assert await list_codes(one, "v", 2_000, 3_000) == [DELETED]
+        [warning] = await one.list_warnings("v")
+        await run_remedy(one, warning.message)
+        assert await list_codes(one) == []
+
+
+async def test_a_mark_outlasts_a_source_that_is_dropped_before_the_next_step(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        await one.delete(1_050, 1_150)
+        await one.node.topic_admin.delete_topic("t")
+        assert DELETED in await list_codes(one)
+        await one.create_source()
+        await one.define(SUMS)
+        await one.catch_up()
+        assert DELETED in await list_codes(one)
+
+
+async def test_a_refresh_fails_if_an_erased_row_has_the_key_and_the_time_of_a_newer_one(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.write((200, {"s": "gone", "n": 5}))
+        await fill(one, ROWS)
+        await one.node.erasures.erase("v", b"gone")
+        await one.write((200, {"s": "gone", "n": 7}))
+        await one.catch_up()
+        assert "00:00:00.200" in await fail_to_refresh(one)
+        await one.refresh(0, 200)
+        await one.refresh(201, 4_000)
+        assert sorted(await one.rows())[:3] == [(100, 1), (200, 7), (1_100, 2)]

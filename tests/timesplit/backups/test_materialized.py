@@ -416,3 +416,16 @@ async def test_a_restore_bounds_the_missed_ranges_and_stores_nothing_of_a_newer_
         for name, value in ("incomplete", Tally(0, 1, 2)), ("resumed_offsets", (1, 0)):
             with pytest.raises(InvalidRequestError, match="upgraded"):
                 await load(name, **{name: value})
+
+
+async def test_a_view_that_is_restored_alone_is_marked_for_the_deletions_since_its_backup(tmp_path):
+    async with cluster(tmp_path, SUMS) as (nodes, one):
+        await advance(one, 2_000, (1_100, 2))
+        await one.delete(1_000, 2_000)
+        await one.refresh(1_000, 2_000)
+        await nodes.backup()
+        await one.delete(0, 1_000)
+        await roll_back(nodes, "v")
+        await one.define(SUMS)
+        await one.catch_up()
+        assert (await one.position()).outdated == ((START_MS, START_MS + 1_000),)

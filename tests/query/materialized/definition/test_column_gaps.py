@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.query.materialized.test_refresh import fill, run_remedy
 from tests.support.view_node import SUMS, view_node
 
 pytestmark = pytest.mark.virtual_time
@@ -95,3 +96,40 @@ async def test_a_gap_reaches_a_view_that_reads_the_column_from_the_value(tmp_pat
         await one.catch_up("w")
         assert await list_faults(one, "SELECT sum(n) FROM w") == []
         assert len(await list_faults(one, "SELECT max(high) FROM w")) == 1
+
+
+async def test_a_refresh_closes_a_gap_in_its_range(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        await one.define(GROUPED)
+        await one.refresh(0, 2_000)
+        assert await list_faults(one, "SELECT max(high) FROM v WHERE _ts < '2023-11-14T00:00:02Z'") == []
+        [message] = await list_faults(one, "SELECT max(high) FROM v")
+        await run_remedy(one, message)
+        assert await list_faults(one, "SELECT max(high) FROM v") == []
+        assert await one.query("SELECT sum(high) FROM v") == [(15,)]
+
+
+async def test_an_inherited_gap_closes_only_where_the_view_below_was_refreshed(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        await one.define(GROUPED)
+        await one.define("SELECT began, max(high) AS high FROM v GROUP BY began", "w")
+        await one.catch_up("w")
+        for name in "vw":
+            await one.refresh(0, 2_000 if name == "v" else 4_000, name)
+        assert sorted(await one.rows("high", "w")) == [(0, 1), (1_000, 2), (2_000, None), (3_000, None)]
+        assert await list_faults(one, "SELECT max(high) FROM w WHERE _ts < '2023-11-14T00:00:02Z'") == []
+        for name in "vw":
+            messages = await list_faults(one, f"SELECT max(high) FROM {name}")
+            await run_remedy(one, next(message for message in messages if "lacks values" in message))
+        assert await list_faults(one, "SELECT max(high) FROM w") == []
+        assert await one.query("SELECT sum(high) FROM w") == [(15,)]
+
+
+async def test_the_statement_of_the_first_warning_closes_the_whole_gap(tmp_path):
+    async with view_node(tmp_path) as one:
+        await add_columns(one)
+        [message] = await list_faults(one, "SELECT max(high) FROM v")
+        await run_remedy(one, message)
+        assert await list_faults(one, "SELECT max(high) FROM v") == []
