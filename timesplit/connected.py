@@ -25,10 +25,10 @@ from gateway.http.consistency import parse_consistency
 from gateway.http.parameters import (
     QueryParams,
     parse_aggregate_query,
+    parse_deletion_range,
     parse_events_query,
     parse_latest_query,
     parse_seal_watermark_ms,
-    parse_time_range,
 )
 from query.deletions.messages import DeletionPreview, DeletionRequest, StartedDeletion
 from query.materialized.definition.statements import is_view_statement
@@ -195,7 +195,7 @@ class _RemoteNode:
 
     def count_deletion(self, topic: str, bounds: QueryParams, keys: Sequence[str | bytes] | None) -> DeletionPreview:
         path = f"{_make_topic_path(topic)}/deletions?{encode_count_query(bounds, keys)}"
-        found = self._request("GET", path, parse=lambda: parse_time_range(bounds, wall_ms()))
+        found = self._request("GET", path, parse=lambda: parse_deletion_range(bounds, wall_ms()))
         return msgspec.json.decode(found, type=DeletionPreview)
 
     def start_deletion(self, topic: str, request: DeletionRequest) -> StartedDeletion:

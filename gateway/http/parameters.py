@@ -83,6 +83,15 @@ def parse_time_range(parameters: QueryParams, now_ms: int) -> TimeRange:
     )
 
 
+def parse_deletion_range(parameters: QueryParams, now_ms: int) -> TimeRange:
+    """Parse `from` and `to`, which must both be present, more strictly than those of a query."""
+    bounds: list[int] = []
+    for name in ("from", "to"):
+        with _naming_parameter(name):
+            bounds.append(times.parse_deletion_bound_ms(parameters[name], now_ms))
+    return TimeRange(first_ms=bounds[0], end_ms=bounds[1])
+
+
 def parse_events_query(parameters: QueryParams, now_ms: int) -> EventsQuery:
     _check_parameters(parameters, EVENTS_NAMES)
     return EventsQuery(

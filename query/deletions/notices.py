@@ -130,7 +130,8 @@ def plan_refreshes(topic: str, span: TimeRange, definitions: Mapping[str, ViewDe
     while changed:
         sources, changed = changed, dict[str, Ranges]()
         for name, definition in definitions.items():
-            if definition.source not in sources or name in statements:
+            # A suspended view, such as a restored copy, does not follow its source, and would reject the statement.
+            if definition.source not in sources or name in statements or definition.suspension:
                 continue
             affected = find_affected(definition.query, sources[definition.source])
             if affected:

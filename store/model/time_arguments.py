@@ -19,6 +19,9 @@ _AGO: Final = re.compile(rf"(?:(?:now\s*)?-\s*)?({NUMBER_PATTERN})\s*({UNIT_PATT
 _INTEGER: Final = re.compile(r"-?\d{1,19}")
 # Epoch seconds from 2001 to 2286. Read as milliseconds, they would fall in the first months of 1970.
 EPOCH_SECONDS_RANGE: Final = range(10**9, 10**10)
+_PLAUSIBLE_MS_RANGE: Final = range(10**12, 10**13)
+"""Epoch milliseconds from 2001 to 2286, which have 13 digits."""
+_PART_OF_MILLISECOND: Final = re.compile(r"[.,]\d{3}0*[1-9]")
 
 
 def parse_time_ms(text: str, now_ms: int) -> int:
@@ -43,6 +46,22 @@ def parse_time_ms(text: str, now_ms: int) -> int:
             f"{text!r} is not a valid time. Use RFC 3339, epoch milliseconds or a relative time such as now-15m.{hint}"
         ) from error
     return to_epoch_ms(parsed)
+
+
+def parse_deletion_bound_ms(text: str, now_ms: int) -> int:
+    """Parse a bound of a range that is deleted, where a misreading cannot be undone. Raises InvalidTimeError.
+
+    A number such as 20260109 would be a time in 1970, and nanoseconds one in the far future. A part of a millisecond is
+    rounded up, so the range has the timestamps that a comparison with the exact bounds selects.
+    """
+    time_ms = parse_time_ms(text, now_ms)
+    if _INTEGER.fullmatch(text) and time_ms != 0 and time_ms not in _PLAUSIBLE_MS_RANGE:
+        raise InvalidTimeError(
+            f"{text} is not a time from 2001 to 2286 in epoch milliseconds. Write a date such as 2026-01-09, or a"
+            " timestamp such as 2026-01-09T08:00:00Z."
+        )
+    has_part = not text.startswith("now") and _PART_OF_MILLISECOND.search(text) is not None
+    return time_ms + 1 if has_part else time_ms
 
 
 def check_epoch_ms(value: int) -> int:

@@ -80,7 +80,7 @@ def describe_wait(unfinished: Sequence[Report]) -> str:
     """Say what some deletions that are not over wait for."""
     if node_ids := list_unreachable(*unfinished):
         names = ", ".join(f"node {node_id}" for node_id in node_ids)
-        return f"Waiting for nodes that do not respond ({names}), or for the other nodes to finish without them."
+        return f"Waiting for nodes that do not respond ({names}). Start, replace or unregister them."
     nodes = [node for erasure in unfinished for node in get_nodes(erasure)]
     remainders = sorted({text for node in nodes for text in cast("Sequence[str]", node["left"])})
     sentence = f"Waiting for the disks: {'; '.join(remainders) or 'final checks'}."

@@ -70,12 +70,14 @@ def command(  # noqa: PLR0913 - one parameter per option
         return get_rows(client.request_object("GET", make_path("topics", topic, "erasures")), "erasures")
 
     _show_count(preview, has_keys=bool(wanted), is_dry_run=is_dry_run, is_json=is_json)
-    run = DeletionRun(preview, send, list_erasures, _WaitReporter().report)
+    run = DeletionRun(preview, send, list_erasures)
+    reporter = _Reporter(run)
+    run.on_wait = reporter.report_wait
     should_delete = preview.count > 0 and not is_dry_run
     if should_delete:
         if not is_confirmed:
             _confirm()
-        _delete(run, should_wait=not no_wait)
+        _delete(run, reporter, should_wait=not no_wait)
 
     if is_json:
         result = {"deleted_count": run.hidden_count, "is_over": run.is_over, "erasures": [*run.reports.values()]}
@@ -86,20 +88,43 @@ def command(  # noqa: PLR0913 - one parameter per option
     return 0 if has_succeeded or not should_delete else 1
 
 
-class _WaitReporter:
-    """Prints each reason for waiting once."""
+class _Reporter:
+    """Prints each reason for waiting once. The next steps do not depend on the disks, so they precede a long wait."""
 
-    def __init__(self) -> None:
+    def __init__(self, run: DeletionRun) -> None:
+        self._run = run
         self._first_s: float | None = None
         self._shown = set[str]()
+        self._has_shown_steps = False
 
-    def report(self, unfinished: Sequence[Report]) -> None:
+    def report_wait(self, unfinished: Sequence[Report]) -> None:
         if self._first_s is None:
             self._first_s = time.monotonic()
         reason = describe_wait(unfinished)
-        if reason not in self._shown and time.monotonic() - self._first_s >= QUIET_WAIT_S:
-            self._shown.add(reason)
-            click.echo(reason, err=True)
+        if reason in self._shown or time.monotonic() - self._first_s < QUIET_WAIT_S:
+            return
+        if self._run.is_hidden and not self._has_shown_steps:
+            click.echo(
+                "The records are hidden from all readers. You can continue now, and end this wait with Ctrl-C.",
+                err=True,
+            )
+            self.show_next_steps()
+        self._shown.add(reason)
+        click.echo(reason, err=True)
+
+    def show_next_steps(self) -> None:
+        if self._has_shown_steps:
+            return
+        self._has_shown_steps = True
+        for line in _list_next_steps(self._run.preview):
+            click.echo(line, err=True)
+
+
+def _list_next_steps(preview: DeletionPreview) -> list[str]:
+    lines = [*preview.advice]
+    if preview.refresh_statements:
+        lines.append("Load any corrected records now. Then run these statements in this order:")
+    return [*lines, *(f"  {statement}" for statement in preview.refresh_statements)]
 
 
 def _show_count(preview: DeletionPreview, *, has_keys: bool, is_dry_run: bool, is_json: bool) -> None:
@@ -135,13 +160,14 @@ def _is_interactive() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def _delete(run: DeletionRun, *, should_wait: bool) -> None:
+def _delete(run: DeletionRun, reporter: _Reporter, *, should_wait: bool) -> None:
     """Run the deletion. However that ends, say what remains."""
     try:
         run.run(should_wait=should_wait, timeout_s=TIMEOUT_S)
     except BaseException:
         if run.is_hidden:
             click.echo("The records are hidden, and the nodes continue to remove them from their disks.", err=True)
+            reporter.show_next_steps()
         raise
     finally:
         if not run.is_hidden:
@@ -163,12 +189,8 @@ def _show_result(run: DeletionRun) -> None:
         click.echo("Lost splits or packs were not searched. If one returns, the nodes delete the records from it.")
     if any(report.get("versioned_objects") for report in run.reports.values()):
         click.echo("The bucket keeps old versions of its objects, which may still have the records.")
-    for sentence in run.preview.advice:
-        click.echo(sentence)
-    if run.preview.refresh_statements:
-        click.echo("Load any corrected records now. Then run these statements in this order:")
-    for statement in run.preview.refresh_statements:
-        click.echo(f"  {statement}")
+    for line in _list_next_steps(run.preview):
+        click.echo(line)
 
 
 def _format_records(count: int) -> str:

@@ -63,6 +63,7 @@ from .tables import ArrowSource, Frame, is_table, try_to_table
 from .time_arguments import (
     DurationArgument,
     TimeArgument,
+    format_deletion_bound,
     format_duration_argument,
     format_origin,
     format_time_argument,
@@ -327,7 +328,7 @@ class Database:
         Raises InvalidArgumentError, UnknownTopicError, InvalidRequestError if the topic or the size does not allow the
         deletion, or TimedOutError if it has stopped between two parts.
         """
-        bounds = {"from": format_time_argument("start", start), "to": format_time_argument("end", end)}
+        bounds = {"from": format_deletion_bound("start", start), "to": format_deletion_bound("end", end)}
         preview = self._node.count_deletion(_check_topic_name(topic), bounds, list_keys(key))
         issue_insert_warnings(preview.notices)
         run = prepare_run(self._node, topic, preview)

@@ -44,6 +44,16 @@ def format_time_argument(name: str, value: TimeArgument) -> str:
     return (EPOCH + found * MILLISECOND).isoformat() if isinstance(value, date | np.datetime64) else str(found)
 
 
+def format_deletion_bound(name: str, value: TimeArgument) -> str:
+    """Format a time like `format_time_argument`, but round a part of a millisecond up."""
+    text = format_time_argument(name, value)
+    if isinstance(value, datetime):
+        has_part = value != datetime.fromisoformat(text)
+    else:
+        has_part = isinstance(value, np.datetime64) and value != np.datetime64(_to_epoch_ms(name, value), "ms")
+    return (datetime.fromisoformat(text) + MILLISECOND).isoformat() if has_part else text
+
+
 def format_origin(origin: TimeArgument) -> str:
     """Format the origin of windows as a query parameter.
 

@@ -18,7 +18,7 @@ from store.model.timestamps import format_timestamp_ms
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute
 from ..authorization import audit_success
-from ..parameters import parse_time_range, read_parameters
+from ..parameters import parse_deletion_range, read_parameters
 from ..problems import HttpError
 from ..request_access import RequestAccess, get_request_access
 
@@ -51,7 +51,7 @@ class DeletionEndpoints:
         bounds = read_parameters(QueryParams(others), BOUNDS.union(KEY_NAMES))
         if bounds.keys() != BOUNDS:
             raise HttpError(400, "The parameters from and to are both required.")
-        span = parse_time_range(bounds, self.node.now_ms())
+        span = parse_deletion_range(bounds, self.node.now_ms())
         ticket = self.admission.admit_query()
         try:
             topic = request.path_params["topic"]

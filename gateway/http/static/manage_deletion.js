@@ -6,7 +6,7 @@ import { confirmAction } from "./confirm.js";
 import { make, render, withCode } from "./dom.js";
 import { formatNumber, pluralize } from "./format.js";
 import { actionForm, field, section, textInput } from "./forms.js";
-import { formatTimestamp, parseTime, toTimeParam } from "./time.js";
+import { formatTimestamp, parseTime } from "./time.js";
 
 const describeRange = ({ from_ms, to_ms }) => `from ${formatTimestamp(from_ms)} up to ${formatTimestamp(to_ms)}`;
 const quoteForShell = (text) => (/^[\w.:-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
@@ -20,7 +20,7 @@ function formatCommand(name, { from_ms, to_ms }, keys) {
 function readTime(input, label, now) {
   const ms = parseTime(input.value, now);
   if (!Number.isFinite(ms)) throw new Error(`Enter a time in “${label}”, such as 2026-01-06 or 2026-01-06 12:00.`);
-  return toTimeParam(ms);
+  return new Date(ms).toISOString();
 }
 
 function describeProgress(erasure) {

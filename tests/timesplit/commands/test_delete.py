@@ -3,8 +3,10 @@
 import io
 import json
 import sys
+from datetime import UTC, datetime
 from unittest.mock import patch
 
+import numpy as np
 import pytest
 
 import timesplit
@@ -126,6 +128,33 @@ def test_python_counts_buffered_records_and_raises_the_same_errors_in_both_modes
         database.delete("buffered", *reversed(SECOND_DAY))
     with pytest.raises(InvalidQueryError, match="timesplit delete"):
         database.sql("DELETE FROM buffered")
+
+
+def test_a_bound_is_neither_misread_nor_rounded_down(database):
+    create(database, "bounds")
+    for start, end in (("20260102", "2026-01-03"), ("2027", "now"), ("2026-01-02", (BEGIN_MS + 48 * HOUR_MS) * 10**6)):
+        with pytest.raises(InvalidArgumentError, match="Write a date"):
+            database.delete("bounds", start, end)
+    assert database.delete("bounds", 0, BEGIN_MS + HOUR_MS, dry_run=True).count == 1
+    just_after = datetime(2026, 1, 2, microsecond=500, tzinfo=UTC)
+    for bound in (just_after, "2026-01-02T00:00:00.000500Z", np.datetime64("2026-01-02T00:00:00.000000001")):
+        assert database.delete("bounds", bound, "2026-01-02T02:00:00.000000Z", dry_run=True).count == 1
+        assert database.delete("bounds", "2026-01-02", bound, dry_run=True).count == 1
+
+
+def test_the_next_steps_are_shown_once_even_if_the_wait_is_interrupted(alone, node, monkeypatch):
+    def interrupt(*_, on_wait, **__):
+        on_wait([{"nodes": [{"node_id": 3, "is_live": False, "left": []}]}])
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(f"{delete.DeletionRun.__module__}.wait_for_erasures", interrupt)
+    with timesplit.connect(f"http://{node.http}") as database:
+        for topic, quiet_s in (("stopped_early", 60.0), ("stopped_late", 0.0)):
+            monkeypatch.setattr(delete, "QUIET_WAIT_S", quiet_s)
+            create(database, topic)
+            database.sql(f"CREATE MATERIALIZED VIEW {topic}_rows AS SELECT _ts, bar FROM {topic}")
+            done = alone("delete", topic, *BOUNDS, "--yes", "--http", node.http)
+            assert (done.code != 0, done.err.count("REFRESH MATERIALIZED VIEW")) == (True, 1)
 
 
 def test_python_divides_a_large_range_and_says_where_it_has_stopped(tmp_path, monkeypatch):
