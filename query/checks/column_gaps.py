@@ -8,12 +8,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from sharding.api.materialized import Ranges, StepQuery
+from sharding.api.materialized import Ranges, StepQuery, ViewDefinition
 from sharding.api.node import NodeApi
+from sharding.api.range_sets import intersect_ranges, round_up, since
+from sharding.errors import UnknownTopicIdError
 from sharding.streams.deletion_marks import format_refresh
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
-from store.model.events import TimeRange
+from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 from store.model.queries import Filter
 from store.model.schema import Schema
 from store.model.timestamps import format_timestamp_ms
@@ -31,6 +33,8 @@ class ViewGaps:
     schema: Schema
     query: StepQuery
     expired_ms: int
+    intact_ms: int
+    """Retention has left the source all events for the rows from this time on."""
 
     def list_warnings(
         self, columns: Iterable[str], span: TimeRange, conditions: Sequence[Filter]
@@ -56,7 +60,7 @@ class ViewGaps:
 
     def _make_warning(self, column: str, gaps: Ranges) -> TopicWarning:
         end_ms = gaps[-1][1]
-        statement = format_refresh(self.view, max(gaps[0][0], self.expired_ms + 1), end_ms)
+        remedy = describe_refresh(self.view, gaps, max(self.intact_ms, self.expired_ms + 1))
         time = format_timestamp_ms(end_ms)
         cause = f"lacks values of {column!r} before {time}, because OR REPLACE added that column or its input"
         return make_warning(
@@ -67,10 +71,28 @@ class ViewGaps:
             cause=f"the materialized view {cause}",
             message=f"The materialized view {self.view!r} {cause}. The query filters, joins, groups or aggregates by"
             f" it, so its result may be wrong. Read only later rows with WHERE _ts >= '{time}', over HTTP with"
-            f" from={time}, or in Python with start='{time}'. To compute the earlier rows again, as far as the source"
-            " still has their events, refresh any view below it that has added the column, and then run"
-            f" {statement}",
+            f" from={time}, or in Python with start='{time}'. {remedy}",
         )
+
+
+def describe_refresh(view: str, gaps: Ranges, first_ms: int) -> str:
+    """Return the advice that fills the gaps from `first_ms` on."""
+    fillable = intersect_ranges(gaps, since(first_ms))
+    if not fillable:
+        return "The earlier rows cannot be computed again, because their events have expired."
+    return (
+        "To compute the earlier rows whose events have not expired, refresh any view below it that has added the"
+        f" column, and then run {format_refresh(view, fillable[0][0], fillable[-1][1])}"
+    )
+
+
+def find_intact_ms(node: NodeApi, definition: ViewDefinition) -> int:
+    """Return the time from which retention has left a view's source all events for its rows."""
+    try:
+        expired_ms = node.materialized.get_expired_ms(definition.source_id)
+    except UnknownTopicIdError:  # The view is blocked, which a refresh reports.
+        return TIMESTAMP_MS_MIN
+    return round_up(definition.query.grid, expired_ms + 1 + definition.query.lookback_ms)
 
 
 def find_gaps(node: NodeApi, name: str) -> ViewGaps | None:
@@ -81,7 +103,8 @@ def find_gaps(node: NodeApi, name: str) -> ViewGaps | None:
     definition = node.materialized.list_definitions().get(name)
     if definition is None or not definition.query.column_gaps:
         return None
-    return ViewGaps(name, topic.schema, definition.query, node.materialized.get_expired_ms(topic.topic_id.bytes))
+    expired_ms = node.materialized.get_expired_ms(topic.topic_id.bytes)
+    return ViewGaps(name, topic.schema, definition.query, expired_ms, find_intact_ms(node, definition))
 
 
 async def check_column_gaps(node: NodeApi, read: ReadDescription) -> list[TopicWarning]:

@@ -17,7 +17,6 @@ from sharding.api.time_grids import compute_longest_ms, consists_of, is_same_gri
 from sharding.api.topics import Topic
 from sharding.api.turns import VIEWS
 from sharding.errors import ShardingError
-from sharding.streams.deletion_marks import format_refresh
 from sharding.streams.runs.retention import HistoryBounds
 from sharding.topics.configs import TEXT_NUMBERS, parse_topic_schema, schema_configs
 from sharding.topics.text_numbers import mark_text_numbers
@@ -31,6 +30,7 @@ from store.model.fields import AttributeType
 from store.model.schema import Schema
 from store.model.timestamps import format_timestamp_ms
 
+from ...checks.column_gaps import describe_refresh, find_intact_ms
 from ...checks.escaping_views import has_conversion
 from ...checks.widening import list_guessed_columns
 from ...sql.binding.tables import list_columns
@@ -140,7 +140,7 @@ async def apply_replacement(
 
 def list_added_columns(node: NodeApi, view: str, before: ViewDefinition) -> list[TopicWarning]:
     """Report from when the columns that a replacement has added have values, unless all rows will have them."""
-    gaps = node.materialized.list_definitions().get(view, before).query.column_gaps
+    after = node.materialized.list_definitions().get(view, before)
     return [
         make_warning(
             WarningCode.ADDED_COLUMN,
@@ -149,10 +149,9 @@ def list_added_columns(node: NodeApi, view: str, before: ViewDefinition) -> list
             cause=f"added {name}",
             affects_result=False,
             message=f"The new column {name!r} has values from {format_timestamp_ms(ranges[-1][1])} on, and is null in"
-            f" earlier rows. To compute it for those, as far as the source still has their events, run"
-            f" {format_refresh(view, ranges[0][0], ranges[-1][1])}",
+            f" earlier rows. {describe_refresh(view, ranges, find_intact_ms(node, after))}",
         )
-        for name, ranges in gaps.items()
+        for name, ranges in after.query.column_gaps.items()
         if name not in before.query.columns
     ]
 

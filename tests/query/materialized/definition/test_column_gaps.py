@@ -3,7 +3,7 @@
 import pytest
 
 from tests.query.materialized.test_refresh import fill, run_remedy
-from tests.support.view_node import SUMS, view_node
+from tests.support.view_node import START_MS, SUMS, view_node
 
 pytestmark = pytest.mark.virtual_time
 
@@ -133,3 +133,14 @@ async def test_the_statement_of_the_first_warning_closes_the_whole_gap(tmp_path)
         [message] = await list_faults(one, "SELECT max(high) FROM v")
         await run_remedy(one, message)
         assert await list_faults(one, "SELECT max(high) FROM v") == []
+
+
+async def test_the_statement_of_the_notice_leaves_out_the_windows_whose_events_have_expired(tmp_path, monkeypatch):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        monkeypatch.setattr(one.node.materialized, "get_expired_ms", lambda _: START_MS + 1_500)
+        notices = await one.define(GROUPED)
+        await run_remedy(one, notices[-1].message)
+        assert sorted(await one.rows("high")) == [(0, None), (1_000, None), (2_000, 4), (3_000, 8)]
+        [message] = await list_faults(one, "SELECT max(high) FROM v")
+        assert "REFRESH" not in message
