@@ -116,7 +116,7 @@ def _list_deletion_warnings(name: str, position: ViewPosition, span: TimeRange) 
     marks = [mark for mark in position.outdated if max(mark[0], span.first_ms) < min(mark[1], span.end_ms)]
     if not marks:
         return []
-    statements = "; ".join(format_refresh(name, *mark) for mark in marks[:STATEMENTS_MAX])
+    statements = ", and then: ".join(format_refresh(name, *mark) for mark in marks[:STATEMENTS_MAX])
     advice = "Load any corrected events, and refresh any view below it that has this warning."
     advice += _describe_truncation(position)
     if len(marks) > STATEMENTS_MAX:

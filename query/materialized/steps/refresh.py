@@ -24,9 +24,11 @@ from sharding.errors import (
     ShardingError,
 )
 from sharding.services.stream_access import open_stream
+from sharding.streams.materialized_warnings import list_view_warnings
 from sharding.topics.configs import STEP_BYTES, get_int_config
 from store.errors import InvalidQueryError, QueryTooLargeError, StoreError
 from store.model.events import ALL_TIME, TimeRange
+from store.model.queries import AggregateQuery, Function, Measure
 
 from ...sql.syntax.errors import DuckDbError, SqlEndedError, SqlMissingError
 from ..definition.pins import describe_failure
@@ -165,10 +167,21 @@ class _Refresh(Step):
         faults = [*rows.faults]
         if source.lookups.is_faulty or parse_note(self._query.template).uncorrected:
             faults.append(QueryFaults(span, mistyped_count=0))
+        has_effect = rows.batches or self._query.column_gaps or list_view_warnings(self._view.name, position, span)
+        if not has_effect and not await self._has_stored_rows(span):
+            # A deletion would mark the views above, for example after a mistyped year.
+            return _Replacement(TimeRange(first_ms=span.first_ms, end_ms=span.first_ms), before)
         position = positions.add_faults(refresh_rules.clear_faults(position, self._query, span), faults)
         position = positions.inherit_faults(position, self._query, source.upstream)
         # The steps have counted the events that a join drops.
         return _Replacement(span, replace(position, unmatched_count=before.unmatched_count), rows.batches)
+
+    async def _has_stored_rows(self, span: TimeRange) -> bool:
+        stream = await open_stream(self._context.node, self._view.name)
+        result = await stream.aggregate(AggregateQuery(span=span, measures=[Measure(Function.COUNT)]))
+        freshness = result.meta.freshness
+        is_incomplete = bool(freshness.incomplete_splits or freshness.missing_partitions)
+        return is_incomplete or any(result.table["count"].to_pylist())
 
     async def commit(self, replacement: _Replacement) -> None:
         if replacement.span.is_empty:

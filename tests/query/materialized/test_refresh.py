@@ -383,3 +383,23 @@ async def test_a_refresh_fails_if_an_erased_row_has_the_key_and_the_time_of_a_ne
         await one.refresh(0, 200)
         await one.refresh(201, 4_000)
         assert sorted(await one.rows())[:3] == [(100, 1), (200, 7), (1_100, 2)]
+
+
+async def test_a_refresh_of_a_range_without_rows_does_not_mark_the_views_above(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        await one.define(DOUBLED, "w")
+        await one.catch_up("w")
+        assert not await one.refresh(-9_000, -5_000)
+        assert await list_codes(one, "w") == []
+
+
+async def test_the_warning_about_several_ranges_has_statements_that_run_one_by_one(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        await one.delete(0, 200)
+        await one.delete(2_000, 2_200)
+        [warning] = await one.list_warnings("v")
+        for advice in warning.message.split(", and then:"):
+            await run_remedy(one, advice)
+        assert await list_codes(one) == []
