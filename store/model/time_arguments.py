@@ -21,6 +21,10 @@ _INTEGER: Final = re.compile(r"-?\d{1,19}")
 EPOCH_SECONDS_RANGE: Final = range(10**9, 10**10)
 _PLAUSIBLE_MS_RANGE: Final = range(10**12, 10**13)
 """Epoch milliseconds from 2001 to 2286, which have 13 digits."""
+_USUAL_TIME: Final = re.compile(
+    r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d([.,]\d+)?)?( ?(Z|UTC|[-+ ]\d\d(:?\d\d(:\d\d)?)?))?)?", re.IGNORECASE
+)
+"""`fromisoformat` takes any character for a separator, and so reads `2026-01-06+09:00` as nine o'clock in UTC."""
 _PART_OF_MILLISECOND: Final = re.compile(r"[.,]\d{3}0*[1-9]")
 
 
@@ -55,10 +59,14 @@ def parse_deletion_bound_ms(text: str, now_ms: int) -> int:
     rounded up, so the range has the timestamps that a comparison with the exact bounds selects.
     """
     time_ms = parse_time_ms(text, now_ms)
-    if _INTEGER.fullmatch(text) and time_ms != 0 and time_ms not in _PLAUSIBLE_MS_RANGE:
+    if _INTEGER.fullmatch(text):
+        is_clear = time_ms == 0 or time_ms in _PLAUSIBLE_MS_RANGE
+    else:
+        is_clear = text.startswith("now") or _USUAL_TIME.fullmatch(text) is not None
+    if not is_clear:
         raise InvalidTimeError(
-            f"{text} is not a time from 2001 to 2286 in epoch milliseconds. Write a date such as 2026-01-09, or a"
-            " timestamp such as 2026-01-09T08:00:00Z."
+            f"{text!r} could be misread. Write a date such as 2026-01-09, a timestamp such as"
+            " 2026-01-09T08:00:00+01:00, or epoch milliseconds with 13 digits."
         )
     has_part = not text.startswith("now") and _PART_OF_MILLISECOND.search(text) is not None
     return time_ms + 1 if has_part else time_ms

@@ -9,6 +9,8 @@ import click
 import msgspec
 
 from query.deletions.messages import DeletionPreview, DeletionRequest, StartedDeletion
+from store.errors import InvalidTimeError
+from store.model.time_arguments import parse_deletion_bound_ms
 from store.model.timestamps import format_timestamp_ms
 
 from ..clients.deletions import DeletionRun, describe_wait, encode_count_query
@@ -57,6 +59,11 @@ def command(  # noqa: PLR0913 - one parameter per option
 ) -> int:
     """Delete the records of a time range, after showing their count. Records that arrive later are kept."""
     bounds = parse_time_options(**{"from": first, "to": end})
+    for option, text in (("from", first), ("to", end)):  # With --local, the node sees only a rewritten text.
+        try:
+            parse_deletion_bound_ms(text, now_ms=0)
+        except InvalidTimeError as error:
+            raise click.UsageError(f"Invalid --{option}: {error}") from error
     wanted = [*keys, *([] if key_file is None else [cast("bytes", key_file.read())])]
     client = RetryingClient(address)
     path = make_path("topics", topic, "deletions")

@@ -48,7 +48,7 @@ def format_deletion_bound(name: str, value: TimeArgument) -> str:
     """Format a time like `format_time_argument`, but round a part of a millisecond up."""
     text = format_time_argument(name, value)
     if isinstance(value, datetime):
-        has_part = value != datetime.fromisoformat(text)
+        has_part = bool(value.microsecond % 1_000 or getattr(value, "nanosecond", 0))  # pandas has nanoseconds.
     else:
         has_part = isinstance(value, np.datetime64) and value != np.datetime64(_to_epoch_ms(name, value), "ms")
     return (datetime.fromisoformat(text) + MILLISECOND).isoformat() if has_part else text

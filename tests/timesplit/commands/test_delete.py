@@ -5,6 +5,7 @@ import json
 import sys
 from datetime import UTC, datetime
 from unittest.mock import patch
+from zoneinfo import ZoneInfo
 
 import numpy as np
 import pytest
@@ -17,6 +18,7 @@ from tests.support.secure_node import add_user
 from tests.support.server_process import NodeProcess
 from tests.timesplit.commands.test_commands import alone
 from timesplit.commands import delete
+from timesplit.databases.time_arguments import format_deletion_bound
 from timesplit.errors import InvalidArgumentError, NodeUnreachableError
 
 __all__ = ["alone"]
@@ -132,10 +134,13 @@ def test_python_counts_buffered_records_and_raises_the_same_errors_in_both_modes
 
 def test_a_bound_is_neither_misread_nor_rounded_down(database):
     create(database, "bounds")
-    for start, end in (("20260102", "2026-01-03"), ("2027", "now"), ("2026-01-02", (BEGIN_MS + 48 * HOUR_MS) * 10**6)):
+    starts = ("20260102", "2027", "2026-01-02+09:00", "2026-01-02 08.30", "2026-01-02_08-15", "1767101012000.0")
+    for start, end in (*((start, "now") for start in starts), ("2026-01-02", (BEGIN_MS + 48 * HOUR_MS) * 10**6)):
         with pytest.raises(InvalidArgumentError, match="Write a date"):
             database.delete("bounds", start, end)
     assert database.delete("bounds", 0, BEGIN_MS + HOUR_MS, dry_run=True).count == 1
+    repeated_hour = datetime(2025, 10, 26, 2, tzinfo=ZoneInfo("Europe/Berlin"))
+    assert format_deletion_bound("end", repeated_hour) == "2025-10-26T00:00:00+00:00"
     just_after = datetime(2026, 1, 2, microsecond=500, tzinfo=UTC)
     for bound in (just_after, "2026-01-02T00:00:00.000500Z", np.datetime64("2026-01-02T00:00:00.000000001")):
         assert database.delete("bounds", bound, "2026-01-02T02:00:00.000000Z", dry_run=True).count == 1
