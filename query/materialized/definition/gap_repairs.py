@@ -34,12 +34,16 @@ async def refresh_and_close_gaps(node: NodeApi, sql: SqlService, view: Topic, wa
     # The refresh must not set an aggregate to null whose input the view below has filled since.
     definition = await _store_query(node, view, definition, replace(definition.query, null_ranges=null_ranges))
     first_row_ms = await _find_first_row_ms(sql, view.name)
+    position = (await node.materialized.fetch_status(topic_id)).position
+    unwritten_ms = position.complete_before_ms + bool(position.partial_offsets)
     result = await node.materialized.refresh(topic_id, wanted)
-    if result.error or result.span.is_empty:
+    if result.error:
         return result
 
-    # A gap begins at the earliest possible time, but no row before the first one can lack a column.
-    filled = unite_ranges([(TIMESTAMP_MS_MIN, first_row_ms), (result.span.first_ms, result.span.end_ms)])
+    # A gap begins at the earliest possible time, but no row before the first one can lack a column. An inherited
+    # gap can end in an open window, which a step will now fill.
+    refreshed = (result.span.first_ms, result.span.end_ms)
+    filled = unite_ranges([(TIMESTAMP_MS_MIN, first_row_ms), refreshed, (unwritten_ms, TIMESTAMP_MS_MAX)])
     gaps: dict[str, Ranges] = {}
     for column, ranges in definition.query.column_gaps.items():
         remaining = subtract_ranges(ranges, filled) + intersect_ranges(ranges, inherited.get(column, ()))

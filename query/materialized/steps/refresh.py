@@ -167,7 +167,11 @@ class _Refresh(Step):
         faults = [*rows.faults]
         if source.lookups.is_faulty or parse_note(self._query.template).uncorrected:
             faults.append(QueryFaults(span, mistyped_count=0))
-        has_effect = rows.batches or self._query.column_gaps or list_view_warnings(self._view.name, position, span)
+        has_effect = (
+            rows.batches
+            or self._query.column_gaps
+            or list_view_warnings(self._view.name, self._query.kind, position, span)
+        )
         if not has_effect and not await self._has_stored_rows(span):
             # A deletion would mark the views above, for example after a mistyped year.
             return _Replacement(TimeRange(first_ms=span.first_ms, end_ms=span.first_ms), before)

@@ -144,3 +144,18 @@ async def test_the_statement_of_the_notice_leaves_out_the_windows_whose_events_h
         assert sorted(await one.rows("high")) == [(0, None), (1_000, None), (2_000, 4), (3_000, 8)]
         [message] = await list_faults(one, "SELECT max(high) FROM v")
         assert "REFRESH" not in message
+
+
+async def test_a_refresh_also_closes_an_inherited_gap_in_the_open_window(tmp_path):
+    async with view_node(tmp_path) as one:
+        await fill(one)
+        await one.define(GROUPED)
+        await one.define("SELECT time_bucket(INTERVAL 3 seconds, _ts) AS b, max(high) AS high FROM v GROUP BY b", "w")
+        await one.catch_up("w")
+        for name in "vw":
+            await one.refresh(0, 6_000, name)
+        await one.close_before(6_000)
+        for name in "vw":
+            await one.catch_up(name)
+        assert await list_faults(one, "SELECT max(high) FROM w") == []
+        assert sorted(await one.rows("high", "w")) == [(0, 4), (3_000, 8)]
