@@ -69,7 +69,7 @@ def test_lag_and_gaps_are_shown_and_impossible_actions_are_not(sql, open_page, t
     page = open_page("#/manage?topic=sums&part=produce")
     expect(page.locator("#materialized .tag")).to_contain_text(["lagging", "2 late events", "2024-01-02"])
     expect(page.locator("#topics .tag")).to_have_text("lagging")
-    expect(page.locator("#own .joined button")).to_have_text(["Settings", "Attributes", "Partitions"])
+    expect(page.locator("#own .joined button")).to_have_text(["Settings", "Attributes", "Partitions", "Delete records"])
     expect(page.get_by_label("Change retention.ms")).to_be_visible()
     expect(page.get_by_label("Change lateness.ms")).to_have_count(0)
     for part, text in (("Attributes", "began"), ("Partitions", "end offset")):

@@ -32,4 +32,4 @@ def test_a_mirror_shows_when_it_was_caught_up_and_offers_no_writes_until_its_pro
     expect(panel.locator("b")).to_contain_text(":")
     target.promote("copied", [0])
     expect(panel).to_be_hidden()
-    expect(page.locator("#own .joined button")).to_have_count(4)
+    expect(page.locator("#own .joined button")).to_have_count(5)

@@ -43,7 +43,8 @@ export function open({ own, below }) {
       // Without a topic in the URL, the selection would move to whichever topic is the largest.
       if (!view.topic) updateView({ topic: context.topic.name }, true);
       if (topicId !== context.topic.topic_id) [topicId, parts] = [context.topic.topic_id, {}];
-      const offered = Object.keys(PARTS).filter((one) => one !== "produce" || isWritable(context.topic));
+      const isRejected = { produce: !isWritable(context.topic), deletion: context.topic.is_mirror };
+      const offered = Object.keys(PARTS).filter((one) => !isRejected[one]);
       const name = offered.includes(view.part) ? view.part : "settings", part = (parts[name] ??= PARTS[name][1](context));
       render(own, make("div.line", {}, toggleGroup("part of the topic", offered.map((one) => [one, PARTS[one][0]]), name, (one) => updateView({ part: one })),
         make("button.danger.right", { type: "button", "data-key": "delete topic", onclick: () => deleteTopic(context) }, "Delete topic…")));
