@@ -9,6 +9,7 @@ from uuid import UUID
 import anyio.to_thread
 from msgspec.structs import replace
 
+from raft.observers import AsyncObservers
 from store.model.events import TimeRange
 from store.records.batches import time_bounds, validate_batch
 from store.records.erasure_ledger import LedgerEntry
@@ -62,7 +63,7 @@ class MaterializedViewStore:
         self._time = time
         self._definitions: tuple[int, Mapping[str, ViewDefinition]] = -1, {}
         self._reports: dict[bytes, tuple[str, int | None]] = {}
-        self._refresh_handler: RefreshHandler | None = None
+        self._on_refresh = AsyncObservers[[bytes, TimeRange], RefreshResult]()
         serve_leader(access.rpc, READ_VIEW_STATUS, self._serve_status)
         serve_leader(access.rpc, REFRESH_VIEW, self._serve_refresh)
 
@@ -115,14 +116,15 @@ class MaterializedViewStore:
         return result
 
     def serve_refreshes(self, handler: RefreshHandler) -> None:
-        self._refresh_handler = handler
+        self._on_refresh.subscribe(handler)
 
     async def _serve_refresh(self, topic_id: UUID, _partition: int, span: TimeRange) -> RefreshResult:
         await self.catch_up()
         shard, _ = self._access.get_shard_and_chain(topic_id.bytes, 0)
-        if not shard.is_leader or self._refresh_handler is None:
+        if not shard.is_leader or not self._on_refresh:
             raise NotLeaderError(is_rejected=True)
-        return await self._refresh_handler(topic_id.bytes, span)
+        [result] = await self._on_refresh(topic_id.bytes, span)
+        return result
 
     def find_refresh_obstacle(self, topic_id: bytes) -> str:
         if topic_id in self._access.catalog.sync.destinations:

@@ -373,7 +373,8 @@ class LiveIndexer:
                 self._logger.debug("Stopped feeding a discarded live index of topic %s: %r", topic_id.hex(), error)
                 return
             # Queries on this topic fail until its index is rebuilt. The log and other topics are unaffected.
-            if isinstance(error, ShardingError):
+            # A missing path is no fault of the code: a program has removed or replaced the data directory.
+            if isinstance(error, ShardingError | FileNotFoundError | NotADirectoryError):
                 self._logger.warning(
                     "The live index of topic %s stopped and will be rebuilt: %s", topic_id.hex(), error
                 )

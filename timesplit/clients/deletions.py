@@ -27,12 +27,13 @@ class DeletionRun:
     preview: DeletionPreview
     send: Callable[[DeletionRequest], StartedDeletion]
     list_erasures: ListErasures
-    on_wait: Callable[[Sequence[Report]], None] = lambda _: None
     hidden_count: int = 0
     sent_part_count: int = 0
     reports: dict[object, Report] = field(default_factory=dict[object, Report])
 
-    def run(self, *, should_wait: bool, timeout_s: float) -> None:
+    def run(
+        self, *, should_wait: bool, timeout_s: float, on_wait: Callable[[Sequence[Report]], None] = lambda _: None
+    ) -> None:
         """Send each part once the previous one is over. Stop if one is not over after `timeout_s`."""
         for request in self.preview.requests:
             if not self._are_sent_parts_over:
@@ -47,7 +48,7 @@ class DeletionRun:
             self.reports |= known
             if should_wait or not self.is_hidden:
                 self.reports |= wait_for_erasures(
-                    self.list_erasures, known, self.list_erasures(), timeout_s=timeout_s, on_wait=self.on_wait
+                    self.list_erasures, known, self.list_erasures(), timeout_s=timeout_s, on_wait=on_wait
                 )
 
     @property

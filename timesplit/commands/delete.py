@@ -78,13 +78,11 @@ def command(  # noqa: PLR0913 - one parameter per option
 
     _show_count(preview, has_keys=bool(wanted), is_dry_run=is_dry_run, is_json=is_json)
     run = DeletionRun(preview, send, list_erasures)
-    reporter = _Reporter(run)
-    run.on_wait = reporter.report_wait
     should_delete = preview.count > 0 and not is_dry_run
     if should_delete:
         if not is_confirmed:
             _confirm()
-        _delete(run, reporter, should_wait=not no_wait)
+        _delete(run, should_wait=not no_wait)
 
     if is_json:
         result = {"deleted_count": run.hidden_count, "is_over": run.is_over, "erasures": [*run.reports.values()]}
@@ -167,10 +165,11 @@ def _is_interactive() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def _delete(run: DeletionRun, reporter: _Reporter, *, should_wait: bool) -> None:
+def _delete(run: DeletionRun, *, should_wait: bool) -> None:
     """Run the deletion. However that ends, say what remains."""
+    reporter = _Reporter(run)
     try:
-        run.run(should_wait=should_wait, timeout_s=TIMEOUT_S)
+        run.run(should_wait=should_wait, timeout_s=TIMEOUT_S, on_wait=reporter.report_wait)
     except BaseException:
         if run.is_hidden:
             click.echo("The records are hidden, and the nodes continue to remove them from their disks.", err=True)

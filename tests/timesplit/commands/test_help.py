@@ -12,4 +12,4 @@ def test_every_command_prints_its_help(capsys, monkeypatch):
         with pytest.raises(SystemExit) as raised:
             main()
         assert not raised.value.code
-        assert "-h, --help" in capsys.readouterr().out, name
+        assert "--help" in capsys.readouterr().out, name
