@@ -530,15 +530,27 @@ def drop_missed_events(position, late, replaced):
 
 
 PLANTED_BUGS = {
-    "late events reprice their window": ({"corrections.RowCheck.confirm": confirm_all}, "is neither stored nor"),
-    "any change of a table hides late events": ({"corrections.RowCheck.confirm": confirm_nothing}, "lacks late events"),
-    "a new query rewrites the past": (
-        {"inputs.identify_inputs": identify_only_tables, "current_rows.identify_inputs": identify_only_tables},
+    "late events reprice their window": (
+        {"current.corrections.RowCheck.confirm": confirm_all},
         "is neither stored nor",
     ),
-    "missed events have no warning": ({"current_rows._keep_uncorrected": drop_missed_events}, "passes strict mode"),
-    "late events do not wait for a mirror": ({"step.confirm_source": release_stragglers}, "has another position"),
-    "no step waits for a table": ({"step.read_lookup_state": find_no_lag}, "has another position"),
+    "any change of a table hides late events": (
+        {"current.corrections.RowCheck.confirm": confirm_nothing},
+        "lacks late events",
+    ),
+    "a new query rewrites the past": (
+        {
+            "steps.inputs.identify_inputs": identify_only_tables,
+            "current.current_rows.identify_inputs": identify_only_tables,
+        },
+        "is neither stored nor",
+    ),
+    "missed events have no warning": (
+        {"current.current_rows._keep_uncorrected": drop_missed_events},
+        "passes strict mode",
+    ),
+    "late events do not wait for a mirror": ({"steps.step.confirm_source": release_stragglers}, "has another position"),
+    "no step waits for a table": ({"steps.step.read_lookup_state": find_no_lag}, "has another position"),
 }
 
 
@@ -549,7 +561,7 @@ async def test_the_model_finds_a_planted_bug(tmp_path, monkeypatch, bug):
     for name, faulty in patches.items():
         monkeypatch.setattr(f"query.materialized.{name}", faulty)
     # Only with an even seed do late events become rows that join the mirror.
-    seed = 2 if "step.confirm_source" in patches else 1
+    seed = 2 if "steps.step.confirm_source" in patches else 1
     with pytest.raises(AssertionError, match=problem):
         await play_chain(tmp_path, seed)
 
