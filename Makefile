@@ -39,11 +39,10 @@
 # make soak MINUTES=30 RATE=200          Run the mix on three aged nodes, kill leaders, and check every record and result.
 SHELL := /bin/bash
 # A Python without profile-guided optimization, such as pyenv's default build, needs about a third more CPU. Use the
-# system's build if it has the same minor version as `python3`, can create an environment and can compile the kernel.
-DESCRIBE_PYTHON := import ensurepip, os, sys, sysconfig; \
-	print(sys.version_info[:2], os.path.exists(sysconfig.get_path("include") + "/Python.h"))
-PYTHON ?= $(shell [[ $$(/usr/bin/python3 -c '$(DESCRIBE_PYTHON)' 2>&1) == "$$(python3 -c '$(DESCRIBE_PYTHON)' 2>&1)" \
-	&& -x /usr/bin/python3 ]] && echo /usr/bin/python3 || echo python3)
+# system's build if it has the version in .python-version, can create an environment and can compile the kernel.
+PYTHON_NAME := python$(shell cat .python-version)
+CHECK_PYTHON := import ensurepip, os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")
+PYTHON ?= $(shell /usr/bin/$(PYTHON_NAME) -c '$(CHECK_PYTHON)' 2>/dev/null && echo /usr/bin/$(PYTHON_NAME) || echo $(PYTHON_NAME))
 VENV := .venv
 BIN := $(VENV)/bin
 STAMPS := .make

@@ -67,9 +67,10 @@ KERNEL = Extension(
     depends=sorted(path.as_posix() for path in Path("store/native").glob("*.h")),
     optional=True,
     py_limited_api=HAS_LIMITED_API,
+    # c2x is the name of C23 that compilers before GCC 14 also accept.
     # Debug symbols contain the build folder's path, so -g0 omits them to keep the build reproducible.
     # On ARM64, Clang would fuse multiplications with additions, which round differently from the Python twins.
-    extra_compile_args=["-std=c11", "-O3", "-g0", "-ffp-contract=off"],
+    extra_compile_args=["-std=c2x", "-O3", "-g0", "-ffp-contract=off"],
 )
 
 setup(

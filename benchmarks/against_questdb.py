@@ -101,7 +101,7 @@ class HttpClient:
         try:
             self._connection.request(*arguments)
             response = self._connection.getresponse()
-        except (ConnectionError, http.client.HTTPException):
+        except ConnectionError, http.client.HTTPException:
             self._connection.close()
             self._connection.request(*arguments)
             response = self._connection.getresponse()

@@ -90,7 +90,7 @@ class Bystanders:
                 for name in ("plain", "quiet"):
                     self.node.post_json(f"/api/v1/topics/{name}/records", {"records": [{"value": {"n": 1}}]})
                 self.node.get_json("/api/v1/topics/quiet/aggregate")
-            except (OSError, RuntimeError):
+            except OSError, RuntimeError:
                 self.error_count += 1
             self._latencies_ms.append(1000 * (time.monotonic() - start_s))
 

@@ -66,7 +66,7 @@ def until_served(nodes: list[NodeProcess], start: float, request: Callable[[Bloc
                 with BlockingKafka(node.kafka) as connection:
                     if request(connection):
                         return time.perf_counter() - start
-            except (ConnectionError, AssertionError):
+            except ConnectionError, AssertionError:
                 continue
         time.sleep(max(0.0, 0.005 - (time.perf_counter() - now)))
     raise SystemExit(f"No node served the request within {DEADLINE_S:.0f} s.")

@@ -8,7 +8,7 @@
 # An extra may require another as `timesplit[...]`. Those lines are dropped, because pip would look for that name on
 # PyPI, where this project is not published. The list of extras must therefore name each one itself.
 # The Flight listener uses grpcio instead of pyarrow.flight. PyIceberg imports pyarrow's S3 module, so that stays.
-FROM python:3.11-slim-bookworm AS needs
+FROM python:3.14-slim-bookworm AS needs
 WORKDIR /source
 COPY pyproject.toml constraints.txt ./
 RUN python3 -m venv --without-pip /opt/timesplit \
@@ -16,20 +16,20 @@ RUN python3 -m venv --without-pip /opt/timesplit \
         project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
         extras = [line for name in sys.argv[1:] for line in project["optional-dependencies"][name]]; \
         print(*project["dependencies"], *(line for line in extras if not line.startswith("timesplit")), sep="\n")' \
-        certificates excel flight iceberg oauth registry s3 sketches sql telemetry > needs.txt \
+        certificates excel flight iceberg oauth registry s3 sql telemetry > needs.txt \
     && pip --python /opt/timesplit install --no-cache-dir --constraint constraints.txt --requirement needs.txt \
     && find /opt/timesplit -type d -name tests -prune -exec rm -r {} + \
     && cd /opt/timesplit/lib/python3*/site-packages/pyarrow \
     && rm -r include src *flight*
 
 # This stage has a C compiler, for the store's hottest loops.
-FROM python:3.11-bookworm AS program
+FROM python:3.14-bookworm AS program
 WORKDIR /source
 COPY --from=needs /opt/timesplit /opt/timesplit
 COPY . .
 RUN pip --python /opt/timesplit install --no-cache-dir --no-deps --prefix /program .
 
-FROM python:3.11-slim-bookworm
+FROM python:3.14-slim-bookworm
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /var/lib/timesplit timesplit \
     && install --directory --owner timesplit --group timesplit --mode 0750 /var/lib/timesplit
 COPY --from=needs /opt/timesplit /opt/timesplit

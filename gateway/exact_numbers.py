@@ -99,7 +99,7 @@ async def keep_doubles(
     return replace(result, schema=schema, batches=_ConvertedBatches(result.batches, schema, may_round=may_round))
 
 
-class _ConvertedBatches(AsyncGenerator["pa.RecordBatch", None]):
+class _ConvertedBatches(AsyncGenerator["pa.RecordBatch"]):
     """Unlike a generator function, this closes its source even if it has not started."""
 
     def __init__(self, source: AsyncGenerator[pa.RecordBatch], schema: pa.Schema, *, may_round: bool) -> None:

@@ -64,7 +64,7 @@ async def make_strict(result: BatchedResult) -> BatchedResult:
     return replace(result, batches=_StrictBatches(result))
 
 
-class _StrictBatches(AsyncGenerator["pa.RecordBatch", None]):
+class _StrictBatches(AsyncGenerator["pa.RecordBatch"]):
     """Unlike a generator function, this closes its source even if it has not started."""
 
     def __init__(self, result: BatchedResult) -> None:

@@ -1,7 +1,7 @@
 """Lists folders that other threads or processes are changing.
 
-`Path.glob` is unfit for this. On Python 3.11 it raises if a folder is deleted during the scan, and every version treats
-an unreadable folder as an empty one, which would end an erasure while its records are still on disk.
+`Path.glob` is unfit for this. It treats an unreadable folder as an empty one, which would end an erasure while its
+records are still on disk.
 """
 
 import os
@@ -21,7 +21,7 @@ def _match(folder: Path, parts: list[str]) -> list[Path]:
     try:
         with os.scandir(folder) as scan:
             entries = list(scan)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
     first, *rest = parts
     if first == "**":

@@ -35,7 +35,7 @@ def machine_bytes() -> int | None:
     """Return the machine's physical memory, or None if the system does not report it."""
     try:
         return max(0, os.sysconf("SC_PHYS_PAGES")) * resource.getpagesize() or None
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return None
 
 

@@ -1,12 +1,11 @@
 # Type stubs for the C extension in `native/`. Arrays must be C-contiguous, and one of the wrong size raises ValueError.
 
 from array import array
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Buffer, Callable, Mapping, Sequence
 from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
-from typing_extensions import Buffer
 
 from .model.blocks import Int64Array
 from .runs.predicate_masks import NodeKind, Operand

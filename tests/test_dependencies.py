@@ -32,9 +32,9 @@ INTERNALS = {
 }
 """What the product uses beyond the documented API, by the name of the imported package."""
 PUBLIC_API_ONLY = {
-    *("anyio", "click", "confluent_kafka", "crc32c", "cryptography", "datasketches", "grpc", "grpc_tools", "httpcore"),
+    *("anyio", "click", "confluent_kafka", "crc32c", "cryptography", "grpc", "grpc_tools", "httpcore"),
     *("httpx", "jsonschema", "jsonschema_specifications", "jwt", "markdown_it", "msgspec", "numpy", "opentelemetry"),
-    *("orjson", "pandas", "referencing", "requests", "rich", "sqlalchemy", "typing_extensions", "uvloop"),
+    *("orjson", "pandas", "referencing", "requests", "rich", "sqlalchemy", "uvloop"),
 }
 DISTRIBUTIONS = {"faust": "faust-streaming", "google": "protobuf", "mode": "mode-streaming"}
 BOUNDED_BY_MAJOR_VERSION = {"protobuf", "pyarrow"}

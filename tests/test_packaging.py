@@ -133,10 +133,10 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 @pytest.fixture(scope="module")
 def quick_start_output(clone: Path, built: BuildArtifacts, home: Path) -> str:
     """The output of the quick start, with the wheel and only the packages that the README installs."""
-    # `python3` must be this version, because the environment later borrows this one's test tools.
+    # The README's Python must be this one, because the environment later borrows this one's test tools.
     programs = home.with_name("programs")
     programs.mkdir()
-    (programs / "python3").symlink_to(Path(sys.executable).resolve())
+    (programs / f"python3.{sys.version_info.minor}").symlink_to(Path(sys.executable).resolve())
     path = f"{programs}{os.pathsep}{os.environ['PATH']}"
     return run_quick_start(clone, home, f"'{built.wheel}{{extras}}'", PATH=path)
 

@@ -60,22 +60,3 @@ def test_docstrings_and_comments_name_only_exceptions_that_exist() -> None:
     code = "from library import ForeignError\nclass OwnError(Exception): ..."
     assert find_unknown_errors([prose, code]) == {"GoneError", "LostError"}
     assert find_unknown_errors(path.read_text() for path in sources()) == set()
-
-
-def find_possessive_groups(line: str) -> Iterator[str]:
-    """Yield the regular expression groups that begin in a line and have a possessive quantifier."""
-    starts = []
-    for token in re.finditer(r"\\.|\[\^?(?:\\.|[^\]\\])+\]|\(|\)(?:[*+?]|\{[\d,]+\})\+|\)", line):
-        if token[0] == "(":
-            starts.append(token.start())
-        elif token[0].startswith(")"):
-            start = starts.pop() if starts else None
-            if token[0] != ")" and start is not None:
-                yield line[start : token.end()]
-
-
-def test_a_group_with_a_possessive_quantifier_is_atomic() -> None:
-    """Before Python 3.11.5, `(?:ab)*+` keeps the input that a failed repetition consumed, and `(?>ab)*+` does not."""
-    assert list(find_possessive_groups(r"(?:[()]|\))*+ (a)* (?>b){1,2}+")) == [r"(?:[()]|\))*+", "(?>b){1,2}+"]
-    lines = (line for path in sources() for line in path.read_text().splitlines() if ")" in line and "+" in line)
-    assert [group for line in lines for group in find_possessive_groups(line) if not group.startswith("(?>")] == []

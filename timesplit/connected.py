@@ -237,7 +237,7 @@ class _RemoteNode:
         # A user who may write but not read the settings can still read the limits.
         try:
             limits = self._request("GET", f"{_make_topic_path(name)}/limits")
-        except (TimesplitError, ShardingError):
+        except TimesplitError, ShardingError:
             return topic  # The insert reports its own errors.
         return replace(topic, configs={**topic.configs, **http_producers.read_limit_configs(limits)})
 

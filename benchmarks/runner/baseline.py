@@ -7,7 +7,6 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from tests.support.archives import extract_archive
 from tests.support.last_release import LAST_RELEASE, ROOT, list_packages
 
 from .options import option
@@ -39,7 +38,7 @@ def _build_commit(name: str) -> Path:
         BASELINES.mkdir(parents=True, exist_ok=True)
         archive = subprocess.check_output(["git", "archive", commit, "setup.py", *list_packages(commit)], cwd=ROOT)
         with tempfile.TemporaryDirectory(dir=BASELINES) as parent, tarfile.open(fileobj=io.BytesIO(archive)) as files:
-            extract_archive(files, new := Path(parent, commit))
+            files.extractall(new := Path(parent, commit))
             (new / "setup.cfg").write_text("[options]\npackages = store\n")
             subprocess.run([sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"], cwd=new, check=True)
             if not folder.exists():  # Another run may have built it meanwhile.

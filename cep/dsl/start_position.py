@@ -61,5 +61,5 @@ def format_time(ms: int) -> str:
     """Format a timestamp as an ISO date and time in UTC, or as a number if it is outside the calendar's range."""
     try:
         return datetime.fromtimestamp(ms / 1000, UTC).isoformat(sep=" ", timespec="milliseconds")
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return str(ms)

@@ -161,7 +161,7 @@ class InputDecoder:
                 )
             except MissingSchemaError as error:
                 missing.add(error.schema_id)
-            except (UnreadableSchemaError, DamagedValueError):
+            except UnreadableSchemaError, DamagedValueError:
                 pass  # The event has no attributes, and `attribute_checks` reports that.
             else:
                 if isinstance(document, dict) and document:

@@ -379,7 +379,7 @@ async def commit(consumer: Consumer, offsets: Mapping[TopicPartition, OffsetComm
     converted = {aiokafka.TopicPartition(*partition): OffsetAndMetadata(*value) for partition, value in offsets.items()}
     try:
         await cast("aiokafka.AIOKafkaConsumer", consumer).commit(converted)
-    except (CommitFailedError, IllegalStateError):
+    except CommitFailedError, IllegalStateError:
         return False
     return True
 

@@ -234,7 +234,7 @@ def evaluate_column(
                     column_cache[name] = [event[4][name] for event in events]
             columns = [list(map(compare, column_cache[name], repeat(value))) for name, compare, value in given.compared]
             return columns[0] if len(columns) == 1 else [all(row) for row in zip(*columns, strict=True)]
-        except (KeyError, TypeError):  # An attribute is missing or has another type.
+        except KeyError, TypeError:  # An attribute is missing or has another type.
             pass
     compute = given.compute
     return [compute(event[4]) for event in events]
@@ -363,7 +363,7 @@ def _make_binary(
             return None
         try:
             return apply(a, b)
-        except (TypeError, ZeroDivisionError, OverflowError):
+        except TypeError, ZeroDivisionError, OverflowError:
             return None
 
     compared: Sequence[ColumnComparison] = ()

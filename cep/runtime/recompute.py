@@ -75,7 +75,7 @@ class HistoryReplay:
 
     async def rows(
         self, outputs: Sequence[StreamNode], span: RowTimeRange, *, includes_late: bool = False
-    ) -> AsyncGenerator[list[list[Row]], None]:
+    ) -> AsyncGenerator[list[list[Row]]]:
         """Yield, for each step, the new rows of each output stream within the time range. Raises CepError."""
         plan, is_keyed = self._plan, self._plan.key is not None
         needed = find_input_span(outputs, span)

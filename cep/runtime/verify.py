@@ -106,7 +106,7 @@ async def recompute_rows(
     on_warning: Callable[[str], None] = log.warning,
     *,
     includes_late: bool = False,
-) -> AsyncGenerator[RecomputedRow, None]:
+) -> AsyncGenerator[RecomputedRow]:
     """Recompute and yield an app's final rows in a time range, one merged stream at a time. Raises CepError."""
     for one in select_outputs(merges, lambda _node, _sink: True):
         nodes, names = [node for node, _ in one.outputs], [get_result_name(*output) for output in one.outputs]
@@ -234,9 +234,7 @@ async def _fetch_committed_ranges(app: "faust.App", merge: MergeOutputs) -> Iter
     return (RowTimeRange(one.since, one.emitted + 1) for one in ranges)
 
 
-async def read_output(
-    app: "faust.App", merge: MergeOutputs, topic: str, span: RowTimeRange
-) -> AsyncGenerator[Record, None]:
+async def read_output(app: "faust.App", merge: MergeOutputs, topic: str, span: RowTimeRange) -> AsyncGenerator[Record]:
     """Yield the committed records of a topic in a time range. Raises SourceError.
 
     Committed rows may follow another task's open transaction, so this waits for that transaction to end.
@@ -253,7 +251,7 @@ async def read_output(
                 yield record
 
 
-async def _digest_rows(records: AsyncGenerator[Record, None]) -> tuple[dict[str, RowDigest], int]:
+async def _digest_rows(records: AsyncGenerator[Record]) -> tuple[dict[str, RowDigest], int]:
     """Return the digests of the records that have a row id, by that id, and the number of duplicates."""
     digests: dict[str, RowDigest] = {}
     repeated_count = 0

@@ -113,7 +113,7 @@ def try_parse_exactly(content: bytes | None) -> dict[str, object] | None:
     """Parse a JSON object into values for `ColumnFacts.add_exact_value`."""
     try:
         members = None if content is None else as_object(_EXACT_JSON.decode(content))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return None if members is None else dict(members)
 

@@ -68,7 +68,7 @@ def split_by_type(cells: Sequence[object]) -> list[pa.Array]:
 def _array(cells: Sequence[object]) -> pa.Array:
     try:
         return pa.array(cells)
-    except (OverflowError, pa.ArrowException):
+    except OverflowError, pa.ArrowException:
         if any(isinstance(cell, int) for cell in cells):
             # The parser returns integers from -2^63 to 2^64, and floats for the others.
             return pa.array(cells, pa.decimal128(20))

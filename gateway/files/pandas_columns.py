@@ -71,7 +71,7 @@ def count_unnamed_levels(schema: pa.Schema) -> int:
         metadata = cast("dict[str, list[object]]", schema.pandas_metadata or {})
         # A range has a description instead of a column.
         names = [level["name"] if isinstance(level, dict) else level for level in metadata.get("index_columns", ())]
-    except (ValueError, TypeError, KeyError, AttributeError):  # The metadata is not that of pandas.
+    except ValueError, TypeError, KeyError, AttributeError:  # The metadata is not that of pandas.
         return 0
     return sum(name is None or str(name).startswith("__index_level_") for name in names)
 

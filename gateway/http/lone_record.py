@@ -42,5 +42,5 @@ def peek_lone_record(scope: Scope) -> NewRecord | None:
         return None
     try:
         return parse_record_envelope(_DECODER.decode(body).records[0], "record 1")
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, HttpError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError, HttpError:
         return None

@@ -43,7 +43,7 @@ class RequestAccess:
         """Return whether an endless response may continue. Unlike a finite one, it also ends when its login expires."""
         try:
             self.recheck()
-        except (ForbiddenError, HttpError):
+        except ForbiddenError, HttpError:
             return False
         return self._identity.expires_ms is None or self._wall_ms() < self._identity.expires_ms
 

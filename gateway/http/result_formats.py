@@ -7,7 +7,7 @@ Encoding is CPU-bound, so only small batches are encoded on the event loop, and 
 
 import io
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Buffer, Callable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from functools import partial
@@ -16,7 +16,6 @@ from typing import IO, TYPE_CHECKING, Protocol, TypeVar, cast
 import msgspec
 import orjson
 from starlette.requests import Request
-from typing_extensions import Buffer
 
 from query.batched_result import UnsentWarnings
 from sharding.api.streams import ResultMetadata

@@ -47,7 +47,7 @@ async def describe_schemas(context: RequestContext, topic: str, keys: Sequence[s
 async def _describe_schema(schemas: BuiltInSchemas, key: str, schema_id: SchemaId) -> dict[str, str]:
     try:
         kind, schema = await schemas.fetch(schema_id)
-    except (RegistryAwayError, SchemaFetchError):
+    except RegistryAwayError, SchemaFetchError:
         raise
     except UnreadableSchemaError:
         return {key: SchemaStatus.UNUSABLE}

@@ -67,7 +67,7 @@ class RegistryState:
                 self.context_count += key.keytype == SCHEMA
             else:
                 self._apply(key, record)
-        except (msgspec.DecodeError, UnicodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeError, RecursionError:
             self.unreadable_count += 1
 
     def make_record(self, key: RecordKey, value: msgspec.Struct | None) -> RegistryRecord:

@@ -101,7 +101,7 @@ class BuiltInSchemas:
             return {}
         try:
             return build_bundle(version, partial(state.get_version, has_deleted=True))
-        except (RegistryError, UnreadableSchemaError):
+        except RegistryError, UnreadableSchemaError:
             return {}  # Only an adopted topic can have such references, and no record is decoded with them.
 
     async def register_bundle(self, subject: str, bundle: SchemaBundle) -> AssignedId:

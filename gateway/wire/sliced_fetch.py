@@ -92,7 +92,7 @@ class FetchCodec:
         """Raises MalformedError."""
         try:
             return self._slice(bytes(frame[position:])), len(frame)
-        except (IndexError, struct.error, MalformedError):
+        except IndexError, struct.error, MalformedError:
             request, end = fetch.REQUEST_DECODERS[self.version](frame, position)
         for topic in request.topics:
             topic.partitions = [

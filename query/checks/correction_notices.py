@@ -74,7 +74,7 @@ async def list_correction_notices(
     notices: list[TopicWarning] = []
     try:
         newer = await _find_newer_records(await open_stream(node, topic.name), span, keys)
-    except (ShardingError, StoreError):
+    except ShardingError, StoreError:
         newer = _NewerRecords.POSSIBLE  # The command does not depend on the later records, and may have succeeded.
     if newer is not _NewerRecords.NONE:
         notices.append(_describe_outdated_rows(topic, span, newer))

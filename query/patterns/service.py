@@ -115,7 +115,7 @@ class CepQueryService:
         self._pool.close()
 
 
-class _ResultStream(AsyncGenerator["pa.RecordBatch", None]):
+class _ResultStream(AsyncGenerator["pa.RecordBatch"]):
     """The result batches of a history query. It holds a concurrency slot from the first read until it is closed."""
 
     def __init__(

@@ -169,7 +169,7 @@ def first_retained_index(disk: Disk, directory: str, newest: CheckpointMetadata)
     content = disk.map(f"{directory}/{PREVIOUS_NAME}")
     try:
         metadata = msgspec.msgpack.decode(_slice_metadata(content), type=CheckpointMetadata)
-    except (struct.error, msgspec.DecodeError):
+    except struct.error, msgspec.DecodeError:
         return Index(1)  # it is damaged, and the next checkpoint will replace it
     return min(_first_index(newest), _first_index(metadata))
 

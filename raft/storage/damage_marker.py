@@ -36,7 +36,7 @@ def read_damage_marker(disk: Disk, directory: str) -> DamageMarker | None:
         return None
     try:
         return msgspec.json.decode(disk.read(f"{directory}/{DAMAGE_NAME}"), type=DamageMarker)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return DamageMarker(reason="the damage marker is itself damaged", is_cold=True)
 
 

@@ -68,7 +68,7 @@ def is_being_removed(disk: Disk, directory: str) -> bool:
 def _read_items(disk: Disk, directory: str) -> list[str]:
     try:
         return msgspec.json.decode(disk.read(f"{directory}/{TOMBSTONE_NAME}"), type=list[str])
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return []  # the tombstone still counts, and peers repair a log with missing files
 
 

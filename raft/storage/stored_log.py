@@ -101,7 +101,7 @@ def read_stored_log(directory: str, group_id: GroupId, source: Disk | None = Non
     """
     try:
         disk = InstalledView(source or LocalDisk(), directory)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     names = disk.names(directory)
     if is_being_removed(disk, directory) or not (segment_indexes(names) or CHECKPOINT_NAMES & {*names}):

@@ -459,7 +459,7 @@ class InterruptScope:
         self._task.cancel()
 
 
-class FinishedBatches(AsyncGenerator["pa.RecordBatch", None]):
+class FinishedBatches(AsyncGenerator["pa.RecordBatch"]):
     """A result that is complete and holds nothing else, so that reading and closing it never wait.
 
     `check_access` runs before each batch, because access can be revoked while the result is being read.
@@ -490,7 +490,7 @@ class FinishedBatches(AsyncGenerator["pa.RecordBatch", None]):
         self.close()
 
 
-class GuardedBatches(AsyncGenerator["pa.RecordBatch", None]):
+class GuardedBatches(AsyncGenerator["pa.RecordBatch"]):
     """The result of a query. It fails when the node ends the query, and then releases its source even if idle."""
 
     def __init__(self, source: AsyncIterator[pa.RecordBatch], ticket: QueryTicket) -> None:

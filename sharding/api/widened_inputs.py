@@ -39,7 +39,7 @@ def parse_note(template: str) -> WidenedInputs:
         return WidenedInputs()
     try:
         return msgspec.json.decode(found[1], type=WidenedInputs)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return WidenedInputs()
 
 

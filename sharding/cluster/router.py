@@ -280,7 +280,7 @@ class Router:
             )
         try:
             submitted = shard.submit(command)
-        except (NotLeaderError, ClosingError):
+        except NotLeaderError, ClosingError:
             return rejection
         try:
             return await submitted

@@ -352,7 +352,7 @@ def _find_first_segment(shard: Shard) -> int:
 def _read_stamps(path: Path) -> dict[ShardTopic, Stamp]:
     try:
         return dict(msgspec.msgpack.decode(path.read_bytes(), type=list[tuple[ShardTopic, Stamp]]))
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return {}
 
 

@@ -53,7 +53,7 @@ class ReturnedFiles:
                 continue
             try:
                 await attempt()
-            except (MissingObjectError, FileNotFoundError):
+            except MissingObjectError, FileNotFoundError:
                 pass  # It is still lost, which the scrub reports.
             except _EXPECTED_ERRORS as error:
                 self._cluster.logger.warning("Cannot yet rewrite a file that has missed an erasure: %s", error)

@@ -60,7 +60,7 @@ class RollbackGuard:
                     continue
                 await cluster.router.submit(cluster.catalog_shard.shard_id, command, may_repeat=True)
                 await cluster.barrier()
-            except (ShardingError, TimeoutError):
+            except ShardingError, TimeoutError:
                 await anyio.sleep(RETRY_S)
             else:
                 cluster.logger.warning(

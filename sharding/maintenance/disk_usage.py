@@ -274,5 +274,5 @@ def _walk_files(
                             continue
                         linked.add(inode)
                     yield entry.path, stat.st_blocks * BLOCK_BYTES
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue

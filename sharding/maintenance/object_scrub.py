@@ -250,7 +250,7 @@ class ObjectScrubber:
             return False
         try:
             await self._time.uploads.upload(manifest)
-        except (DamagedRunError, FileNotFoundError):
+        except DamagedRunError, FileNotFoundError:
             self._time.copies.request_check(manifest)
             return False
         return True

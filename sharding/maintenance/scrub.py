@@ -483,7 +483,7 @@ def _remove_unreadable(folder: Path, known: Container[Path]) -> None:
 def _load_progress(path: Path) -> ScrubProgress | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=ScrubProgress)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

@@ -272,7 +272,7 @@ class Packer:
                 continue
             try:
                 history.add(PackName.parse(path.name).topic_id, path)
-            except (DamagedPackError, ValueError):
+            except DamagedPackError, ValueError:
                 self._logger.exception("Skipping the unreadable pack %s.", path)
 
     async def remove(self, shard_id: int) -> None:

@@ -194,7 +194,7 @@ class _PartsOpener:
         async def is_lacking(part: Part) -> bool:
             try:
                 await read.call(part, CountEvents())
-            except (PartUnavailableError, LostSplitError):
+            except PartUnavailableError, LostSplitError:
                 return True
             return False
 

@@ -15,5 +15,5 @@ def try_without_thread(work: Callable[[], T]) -> T | None:
         with without_waiting():
             before_import("pyarrow")
             return work()
-    except (WouldWaitError, DamagedRunError, DamagedPackError):
+    except WouldWaitError, DamagedRunError, DamagedPackError:
         return None

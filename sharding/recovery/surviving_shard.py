@@ -170,7 +170,7 @@ class SurvivingShard:
                 if name.topic_id not in topic_ids:
                     continue
                 self.history.add(name.topic_id, path)
-            except (DamagedPackError, ValueError):
+            except DamagedPackError, ValueError:
                 self.unusable_packs.append(path)
                 continue
             if all(

@@ -77,7 +77,7 @@ class JournalEntry(msgspec.Struct, array_like=True, frozen=True):
         """Return None if the content is damaged."""
         try:
             return msgspec.msgpack.decode(zlib.decompress(content), type=JournalEntry)
-        except (zlib.error, msgspec.DecodeError):
+        except zlib.error, msgspec.DecodeError:
             return None
 
 

@@ -285,7 +285,7 @@ def _get_last_commit_ms(group: _Group) -> int:
 def _load(path: Path) -> list[_SavedSeries]:
     try:
         return msgspec.msgpack.decode(path.read_bytes(), type=list[_SavedSeries])[:HISTORIES_MAX]
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return []
 
 

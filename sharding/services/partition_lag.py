@@ -90,7 +90,7 @@ class LagMeter:
                 return PartitionLag(lag)
             shard, chain = self._access.get_shard_and_chain(topic.topic_id.bytes, query.partition)
             return PartitionLag(lag, chain.newest.greatest_ms, *await self._find_event_time(query, shard, chain))
-        except (ShardingError, StoreError, OSError):
+        except ShardingError, StoreError, OSError:
             return None
 
     async def _find_event_time(

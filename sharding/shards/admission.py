@@ -133,7 +133,7 @@ def try_check_small(policy: TopicPolicy, batch: memoryview) -> tuple[BatchHeader
         return None
     try:
         times = check_records(policy, batch, header := validate_batch(batch), is_brief=True)
-    except (store_errors.BatchError, ShardingError):
+    except store_errors.BatchError, ShardingError:
         return None
     return None if times is None else (header, times.least_ms, times.greatest_ms)
 

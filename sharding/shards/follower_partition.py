@@ -107,6 +107,6 @@ async def confirm_replica(shard: Shard) -> ShardingError | None:
             f"This follower of shard {shard.shard_id} did not catch up within {CONFIRMATION_TIMEOUT_S:g} s. Fetch from"
             " the leader."
         )
-    except (ShardingError, RaftError):
+    except ShardingError, RaftError:
         return NotLeaderError(shard.group.leader_id, is_rejected=True)
     return None

@@ -36,5 +36,5 @@ class RecentSenders:
 
 @lru_cache(maxsize=4_096)
 def _share(client_id: str) -> str:
-    """Return one object for equal ids. Python 3.12 never frees the strings of `sys.intern`."""
+    """Return one object for equal ids. Unlike `sys.intern`, the cache is bounded."""
     return client_id

@@ -544,7 +544,7 @@ class Shard:
             return False
         try:
             stored = split.admission.find_duplicate(read_sequence(header))
-        except (InvalidProducerEpochError, OutOfOrderSequenceError):
+        except InvalidProducerEpochError, OutOfOrderSequenceError:
             return False
         if stored is not None:
             self._acknowledge_duplicate(split, stored.base_offset, on_done)

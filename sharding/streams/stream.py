@@ -152,7 +152,7 @@ class TopicStream:
                 with without_waiting():
                     stream = EventsStream(found.view.reading, query)
                     ready = list(stream)
-            except (WouldWaitError, DamagedRunError):
+            except WouldWaitError, DamagedRunError:
                 stream = await self._run_in_thread(lambda: EventsStream(found.view.reading, query))
                 ready = None
             meta = self.make_metadata(found, query.span, await self.find_warnings(found, query.span, named))
@@ -244,7 +244,7 @@ class TopicStream:
                 with without_waiting():
                     table = aggregate_table(found.view.reading, query)
             # The retry in a thread also reports the damage.
-            except (WouldWaitError, DamagedRunError):
+            except WouldWaitError, DamagedRunError:
                 table = await self._run_in_thread(lambda: aggregate_table(found.view.reading, query))
             warnings = await self.find_warnings(found, query.span, named)
         return AggregateResult(self.make_metadata(found, query.span, warnings), table)

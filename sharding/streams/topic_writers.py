@@ -203,7 +203,7 @@ class TopicWriters:
                 except RemoteStorageError:
                     state.split_retry_s = loop.time() + SPLIT_RETRY_S
                     break
-                except (ShardingError, StoreError, OSError):
+                except ShardingError, StoreError, OSError:
                     state.split_retry_s = loop.time() + SPLIT_RETRY_S
         return {one: own for one in unlisted if (own := samples.get(one.manifest.key))}
 

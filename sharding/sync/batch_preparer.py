@@ -234,7 +234,7 @@ def find_erased(
             texts += list_key_texts(read_key(key, header, registered))
         except MissingSchemaError as error:
             missing.add(error.schema_id)
-        except (UnreadableSchemaError, DamagedValueError):
+        except UnreadableSchemaError, DamagedValueError:
             pass  # Such a key can be erased only by its bytes.
         return [one for one in map(ledger.find_time_ms, texts) if one is not None]
 

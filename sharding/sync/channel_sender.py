@@ -487,7 +487,7 @@ class ChannelSender:
     ) -> Excerpt:
         try:
             return await read_sealed_excerpt(partition, self.history, offsets, bytes_max, record_filter)
-        except (RemoteStorageError, NotLeaderError):
+        except RemoteStorageError, NotLeaderError:
             raise
         except (ShardingError, StoreError) as error:
             offset, end_offset = offsets.start, self.history.find_split_end(offsets.start, offsets.stop)

@@ -133,7 +133,7 @@ def try_build_lone_batch(record: NewRecord, now_ms: int, bytes_max: int) -> memo
         return None
     try:
         return memoryview(bytearray(batches.encode_batch([_to_record(record, 0, now_ms)], base_offset=0)))
-    except (ValueError, OverflowError, struct.error):
+    except ValueError, OverflowError, struct.error:
         return None
 
 

@@ -148,7 +148,7 @@ WIDENED: Final = "schema.guessed.widened"
 def _check_names(text: str) -> str | None:
     try:
         msgspec.json.decode(text, type=list[str])
-    except (msgspec.DecodeError, UnicodeEncodeError):
+    except msgspec.DecodeError, UnicodeEncodeError:
         return 'is not a JSON list of names, such as ["qty"]'
     return None
 

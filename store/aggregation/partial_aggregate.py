@@ -118,7 +118,7 @@ def encode_partial(partial: PartialAggregate) -> bytes:
 def unpack_partial(data: bytes, grouping: Grouping, signature: bytes) -> PartialAggregate:
     """Decode a partial aggregate of the query with this grouping and signature.
 
-    Raises DamagedPartialError, or QueryTooLargeError if it has sketches and the `sketches` extra is not installed.
+    Raises DamagedPartialError.
     """
     try:
         body = memoryview(data)[CRC_BYTES:]

@@ -155,7 +155,7 @@ def _find_head(value: bytes, envelope: _Envelope) -> bytes:
 def _parse_envelope(value: bytes) -> _Envelope | None:
     try:
         return _ENVELOPE_DECODER.decode(value)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
 
 
@@ -166,7 +166,7 @@ class _SchemaType(msgspec.Struct, gc=False):
 def _is_connect_schema(schema: msgspec.Raw) -> bool:
     try:
         msgspec.json.decode(schema, type=_SchemaType)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return False
     return True
 

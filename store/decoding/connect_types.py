@@ -86,7 +86,7 @@ def find_envelope_type(document: Mapping[str, object]) -> StatedType | None:
         return None
     try:
         return _parse_schema(msgspec.json.encode(document[ENVELOPE_SCHEMA]))
-    except (UnicodeEncodeError, RecursionError):
+    except UnicodeEncodeError, RecursionError:
         return None
 
 
@@ -96,7 +96,7 @@ def read_envelope_type(data: bytes) -> StatedType | None:
         return _parse_schema(bytes(_ENVELOPE_DECODER.decode(data).schema))
     except msgspec.ValidationError:
         return None
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return find_envelope_type(try_parse_object(strip_prefix(data)) or {})
 
 
@@ -175,7 +175,7 @@ def _parse_schema(text: bytes) -> StatedType | None:
     try:
         schema = _SCHEMA_DECODER.decode(text)
         members: dict[Step, StatedType] = {ENVELOPE_PAYLOAD: _convert_schema(schema)}
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
     return StatedType(AttributeType.JSON, members=members) if schema.type in _KINDS else None
 

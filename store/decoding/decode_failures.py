@@ -112,6 +112,6 @@ def _diagnose_text(value: bytes, rest: bytes) -> FailureCause:
     except json.JSONDecodeError as error:
         position = len(BOM_UTF8) * value.startswith(BOM_UTF8) + error.pos
         return FailureCause(f"not JSON: {error.msg} at character {position + 1}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return FailureCause("not JSON")
     return FailureCause(f"JSON, but {_KINDS.get(type(found), 'a number')} instead of an object")

@@ -88,7 +88,7 @@ def try_parse_document(value: bytes) -> JsonDocument | None:
     text = value.decode("utf-8", "surrogateescape")
     try:
         return JsonDocument(text, _DECODER.decode(text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

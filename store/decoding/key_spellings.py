@@ -63,7 +63,7 @@ def read_key(key: bytes, header: bytes | None, registered: SchemaCache) -> objec
         return None
     try:
         content = read_document(key, [(KEY_HEADER, header)], registered, RecordPart.KEY)
-    except (DamagedValueError, MissingSchemaError):
+    except DamagedValueError, MissingSchemaError:
         # No registry assigns the id 0, with which small big-endian numbers start.
         if frame is None or frame.schema_id == 0:
             return None

@@ -61,7 +61,7 @@ def try_parse_object(value: bytes) -> dict[str, object] | None:
     """Parse a JSON object leniently, or return None if it is not one. Invalid UTF-8 becomes lone surrogates."""
     try:
         found = parse_json(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return cast("dict[str, object]", found) if isinstance(found, dict) else None
 
@@ -78,7 +78,7 @@ def drop_if_unencodable(member: object) -> object:
     """Return a JSON member unchanged if it can be encoded as UTF-8 again, otherwise None."""
     try:
         msgspec.json.encode(member)
-    except (UnicodeEncodeError, RecursionError):
+    except UnicodeEncodeError, RecursionError:
         return None
     return member
 

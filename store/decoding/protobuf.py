@@ -564,7 +564,7 @@ def _unwrapper(kind: type[Message], convert: Callable[[Any], object]) -> _Conver
     def read(data: bytes, _depth: int) -> object:
         try:
             return convert(parse(data))
-        except (DecodeError, JsonFormatError, ValueError):
+        except DecodeError, JsonFormatError, ValueError:
             return UNUSABLE
 
     return read

@@ -93,7 +93,7 @@ class PythonFieldFinder:
                 row = self._decoder.decode(value)
                 if None not in msgspec.structs.astuple(row) or not _MAY_HAVE_ENVELOPE.search(value):
                     return row
-            except (msgspec.DecodeError, RecursionError):
+            except msgspec.DecodeError, RecursionError:
                 pass
         document = None if is_deep else try_parse_document(value)
         if document is None or not (type(document.root) in {dict, list} or self._reads_whole_document):

@@ -112,7 +112,7 @@ class HttpSchemaRegistry:
 
         try:
             return tuple(build_bundle(self._request_schema(_make_schema_path(schema_id)), get_version))
-        except (RegistryAwayError, SchemaFetchError):
+        except RegistryAwayError, SchemaFetchError:
             raise
         except UnreadableSchemaError:
             return None

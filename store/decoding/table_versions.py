@@ -69,7 +69,7 @@ def parse_connect_version(schema_text: bytes) -> TableVersion | None:
     """Return the version that the `schema` of a JSON record states, or None if that describes no table."""
     try:
         row = msgspec.json.decode(schema_text, type=_ConnectSchema)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
     root: tuple[Step, ...] = (ENVELOPE_PAYLOAD,)
     members = {member.field: member for member in row.fields}

@@ -137,7 +137,7 @@ class Sample:
             return None
         try:
             return self._read_type(frame, kind, record.value)
-        except (DamagedValueError, MissingSchemaError, UnreadableSchemaError):
+        except DamagedValueError, MissingSchemaError, UnreadableSchemaError:
             return None
 
     def _read_type(self, frame: Frame, kind: SchemaKind, value: bytes) -> StatedType | None:

@@ -58,7 +58,7 @@ def _set_option(parameter: int, value: int) -> None:
     try:
         libc = ctypes.CDLL(None)
         set_option, _ = libc.mallopt, libc.malloc_trim
-    except (AttributeError, OSError, TypeError):  # Not glibc.
+    except AttributeError, OSError, TypeError:  # Not glibc.
         return
     set_option(parameter, value)
 
@@ -70,6 +70,6 @@ def trim_heap() -> bool:
         memory_pool().release_unused()
     try:
         trim = ctypes.CDLL(None).malloc_trim
-    except (AttributeError, OSError, TypeError):  # Not glibc. On Windows, `CDLL(None)` fails.
+    except AttributeError, OSError, TypeError:  # Not glibc. On Windows, `CDLL(None)` fails.
         return False
     return bool(trim(0))

@@ -1,7 +1,6 @@
-"""A cached property that holds no lock while it computes its value.
+"""A cached property that holds no lock while it computes its value, and never replaces that value.
 
-In Python 3.11, `functools.cached_property` has one lock for all instances of a class. A thread that waits for another
-node while it holds that lock would stop every query, and the event loop that has to deliver the response.
+With `functools.cached_property`, threads that compute the value at the same time each get their own.
 """
 
 from collections.abc import Callable

@@ -1,6 +1,6 @@
 /* Declarations and helpers shared by the extension's files. The helpers are inline, because hot loops call them. */
 #pragma once
-#define Py_LIMITED_API 0x030B0000
+#define Py_LIMITED_API 0x030E0000
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
 #include <float.h>

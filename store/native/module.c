@@ -49,7 +49,7 @@
  * Short calls keep the GIL, because the event loop makes many of them and would have to wait to reacquire it after
  * each. Calls that read more than `TURN_BYTES` release it.
  *
- * The module uses the limited API of Python 3.11, so one binary serves all later versions.
+ * The module uses the limited API of Python 3.14, so one binary serves all later versions.
  */
 #include "kernel.h"
 

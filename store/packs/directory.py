@@ -383,7 +383,7 @@ class PackHistory(PackIndex):
         return PackFile(path)
 
     @contextmanager
-    def _report_damage(self, path: Path) -> Generator[None, None, None]:
+    def _report_damage(self, path: Path) -> Generator[None]:
         """Add the pack to `suspects` if the `with` block finds it damaged, and raise DamagedPackError."""
         try:
             yield

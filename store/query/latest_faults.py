@@ -79,7 +79,7 @@ class LatestFaultCounter:
                 if len(rows):
                     example = explain_examples(topic, self._schema, key, self._read_sample(rows[-EXAMPLES_MAX:]))
                     found.append(MistypedValues(key, len(rows), is_complete=True, example=example))
-        except (_UndecodedError, OverflowError):
+        except _UndecodedError, OverflowError:
             return None
         null_columns = frozenset(column for column in nullable if (marks[column] & _NULL_BIT).any())
         return RowFaults(found, null_columns, len(self._events))

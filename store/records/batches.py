@@ -592,7 +592,7 @@ def is_commit_marker(batch: Buffer, header: BatchHeader) -> bool:
     """Return whether a control batch commits. An unparsable one counts as a commit, so that no records are dropped."""
     try:
         (key,) = locate_records(batch, header).keys()
-    except (BatchError, ValueError):
+    except BatchError, ValueError:
         return True
     # The key has a version and a type.
     return key is None or int.from_bytes(key[2:4]) == 1
@@ -689,7 +689,7 @@ def _try_scan_deltas(payload: bytes, header: BatchHeader) -> tuple[int, int] | N
             previous = offset_delta >> 1
             if left != 1 or payload[cursor]:
                 locate_headers(memoryview(payload), cursor, position)
-    except (IndexError, BatchError):
+    except IndexError, BatchError:
         return None
     return (min(deltas), max(deltas)) if position == size else None
 

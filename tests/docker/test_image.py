@@ -105,7 +105,7 @@ print(catalog.load_table("timesplit.quotes").scan(row_filter="price > 2").to_arr
 
 
 def test_the_packages_of_the_other_server_extras_can_be_imported(container: Container) -> None:
-    modules = "jwt, cryptography.x509, fastavro, google.protobuf, datasketches, opentelemetry.exporter.otlp.proto.http"
+    modules = "jwt, cryptography.x509, fastavro, google.protobuf, opentelemetry.exporter.otlp.proto.http"
     modules += ", obstore"
     container.execute("python3", "-c", f"import {modules}, avro.schema, grpc_tools.protoc, jsonschema")
 

@@ -19,11 +19,9 @@ from packaging.requirements import Requirement
 for line in tomllib.loads(Path("pyproject.toml").read_text())["project"]["dependencies"]:
     requirement = Requirement(line)
     (minimum,) = [bound.version for bound in requirement.specifier if bound.operator in {">=", "=="}]
-    # The test tools need a recent typing-extensions.
-    if requirement.name != "typing-extensions":
-        print(f"{requirement.name}=={minimum}")
+    print(f"{requirement.name}=={minimum}")
 # The oldest series of pandas that the installation page names.
-print("pandas==2.1.4")
+print("pandas==2.3.3")
 PYTHON
 # The indirect dependencies keep their tested versions.
 grep -iv -f <(sed 's/^/^/; s/==.*/==/; s/-/[-_]/g' $lowest/requirements.txt) constraints.txt >$lowest/constraints.txt

@@ -25,7 +25,7 @@ RUNS, FINDINGS, MODULE = RESULTS_DIR / "runs.jsonl", RESULTS_DIR / "findings.txt
 SAVE_EVERY_S = 60
 TARGET_HOURS = 4
 # Python builds its modules with `-fwrapv`. It is omitted here so that signed overflow is detected.
-FLAGS = "-std=c11 -O1 -g -fPIC -shared -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=all"
+FLAGS = "-std=c2x -O1 -g -fPIC -shared -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=all"
 
 
 class Run(TypedDict):

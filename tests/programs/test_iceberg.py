@@ -15,7 +15,6 @@ import pytest
 
 from store.runs.timestamp_units import microsecond_columns
 from tests.released.contents import STREAM, produce_trades, seal
-from tests.support.archives import extract_archive
 from tests.support.iceberg_runs import EVENTS, NAME, Runs, export_as_format_6
 from tests.support.server_cluster import ProcessCluster
 from timesplit.iceberg.catalogs import open_catalog
@@ -88,7 +87,7 @@ def test_spark_filters_by_time_and_reads_each_new_row_once(tmp_path: Path) -> No
 
 def test_spark_filters_data_and_continues_a_table_of_data_format_6(tmp_path: Path) -> None:
     with tarfile.open(FORMAT_6) as archive:
-        extract_archive(archive, tmp_path)
+        archive.extractall(tmp_path)
     catalog = open_catalog(str(tmp_path / "tables"), None)
     with ProcessCluster(tmp_path, count=1) as cluster:
         cluster.start()

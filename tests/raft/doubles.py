@@ -88,7 +88,7 @@ async def open_bench(
     machine: RecordingMachine | None = None,
     peer: Peer = ME,
     wait_for_leader: bool = True,
-) -> AsyncGenerator[Bench, None]:
+) -> AsyncGenerator[Bench]:
     """Open `GROUP`, wait until it is the leader (if `wait_for_leader`), and close it cleanly on exit."""
     clock = FakeClock()
     node = HostInstance(peer, disk, in_memory(clock, log_writer=log_writer), settings)

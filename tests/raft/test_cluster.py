@@ -367,7 +367,7 @@ async def test_lost_and_delayed_frames_lose_nothing(cluster: RaftCluster) -> Non
             leader = await cluster.leader()
             try:
                 proposal = leader.opened.propose([body])
-            except (NotLeaderError, LogBusyError):
+            except NotLeaderError, LogBusyError:
                 await cluster.settle(10)
                 continue
             await cluster.until(lambda: leader.opened.applied >= proposal.index or leader.opened.term > proposal.term)  # noqa: B023

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from tests.support.archives import extract_archive
 from tests.support.polling import wait_until
 from tests.support.s3_servers import S3Server
 from tests.support.server_cluster import ProcessCluster
@@ -46,7 +45,7 @@ DIRECTORIES = [
 def extract(release: str, node_count: int, folder: Path) -> dict:
     """Extract a released directory, and return the results that the release read from it."""
     with tarfile.open(HERE / release / f"{node_count}-nodes.tar.xz") as archive:
-        extract_archive(archive, folder)
+        archive.extractall(folder)
     return json.loads((HERE / release / f"{node_count}-nodes.json").read_text())
 
 
@@ -103,7 +102,7 @@ def test_a_released_directory_reads_its_bucket_and_continues_its_materialized_vi
     release: str, moto_server: S3Server, tmp_path: Path
 ) -> None:
     with tarfile.open(HERE / release / "tiered.tar.xz") as archive:
-        extract_archive(archive, tmp_path)
+        archive.extractall(tmp_path)
     bucket, data, objects = tiered.create_bucket(moto_server, release), tmp_path / "data", tmp_path / "bucket"
     for path in filter(Path.is_file, objects.rglob("*")):
         bucket.write(str(path.relative_to(objects)), path.read_bytes())

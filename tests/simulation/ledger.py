@@ -95,6 +95,6 @@ def get_commit() -> str:
             text=True,
             check=True,
         )
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "unknown"
     return head.stdout.strip() + ("+" if changed.stdout.strip() else "")

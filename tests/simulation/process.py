@@ -378,7 +378,7 @@ class NodeProcess:
     async def _main(self, incarnation: Incarnation) -> None:
         try:
             await self._start(incarnation)
-        except (PowerCutError, asyncio.CancelledError):
+        except PowerCutError, asyncio.CancelledError:
             raise
         except FoundingRefusedError as error:
             # A supervisor restarts the process. The cause may be transient, such as a link to its old incarnation that

@@ -176,7 +176,7 @@ class SimRunner(Generic[Job]):
     def _run(self, jobs: Sequence[Job]) -> None:
         try:
             self._handle(jobs)
-        except (PowerCutError, ProcessEndedError):
+        except PowerCutError, ProcessEndedError:
             self._has_ended = True
         except Exception as error:  # noqa: BLE001 - pass any failure on, as the real thread does
             self._has_ended = True

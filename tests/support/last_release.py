@@ -6,7 +6,6 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from .archives import extract_archive
 from .server_process import NodeProcess
 
 LAST_RELEASE = "3fdef235"
@@ -39,7 +38,7 @@ def export_last_release(commit: str = LAST_RELEASE) -> Path:
         if not (folder := EXPORTS / commit).exists():
             archive = subprocess.check_output(["git", "archive", commit, *list_packages(commit)], cwd=ROOT)
             with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-                extract_archive(files, incomplete := folder.with_suffix(".incomplete"))
+                files.extractall(incomplete := folder.with_suffix(".incomplete"))
             incomplete.rename(folder)
     return folder
 

@@ -411,7 +411,7 @@ class NodeCluster:
         while True:
             try:
                 return await self.append_once(topic, *values, **options)
-            except (NotLeaderError, ClosingError, OverloadedError, TimedOutError, LookupError):
+            except NotLeaderError, ClosingError, OverloadedError, TimedOutError, LookupError:
                 if asyncio.get_running_loop().time() >= deadline:
                     raise
                 await asyncio.sleep(0.05)
@@ -435,7 +435,7 @@ def _knows_coordinators(member: NodeInstance) -> bool:
 
 
 @asynccontextmanager
-async def node_cluster(size: int = 3, **settings: object) -> AsyncGenerator[NodeCluster, None]:
+async def node_cluster(size: int = 3, **settings: object) -> AsyncGenerator[NodeCluster]:
     """Run a bootstrapped cluster, by default in memory, whose coordinators are available."""
     cluster = NodeCluster(size, **settings)
     try:
@@ -451,7 +451,7 @@ async def node_cluster(size: int = 3, **settings: object) -> AsyncGenerator[Node
 @asynccontextmanager
 async def opened_node(
     disk: Disk, *, seed: int = 0, is_closed_clean: bool = True, checkpoint_bytes: int = 1 << 20, **settings: object
-) -> AsyncGenerator[NodeInstance, None]:
+) -> AsyncGenerator[NodeInstance]:
     """Run a standalone node on the given disk, with a wall clock that does not advance."""
     shard = ShardSettings(checkpoint_bytes=checkpoint_bytes)
     # A simulated crash does not end the threads that write in the folder.
@@ -471,7 +471,7 @@ async def opened_node(
         yield instance
         if is_closed_clean:
             await instance.node.close()
-    except (ShardingError, RaftError):
+    except ShardingError, RaftError:
         # Report the disk failure, which is the cause of the node's error.
         if instance.failures:
             raise instance.failures[0][1] from None

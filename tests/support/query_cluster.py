@@ -93,7 +93,7 @@ class QueryCluster(TimeNodes):
         while True:
             try:
                 return await super()._retry(call)
-            except (CoordinatorLoadingError, CoordinatorNotAvailableError, NotCoordinatorError):
+            except CoordinatorLoadingError, CoordinatorNotAvailableError, NotCoordinatorError:
                 if asyncio.get_running_loop().time() > deadline_s:
                     raise
                 await asyncio.sleep(0.02)

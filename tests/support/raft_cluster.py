@@ -250,7 +250,7 @@ class RaftCluster:
 @asynccontextmanager
 async def raft_cluster(
     *nodes: int, settings: RaftSettings = SETTINGS, opens_unknown: bool = True
-) -> AsyncGenerator[RaftCluster, None]:
+) -> AsyncGenerator[RaftCluster]:
     """Run a cluster whose group is bootstrapped on these nodes and has a leader."""
     cluster = RaftCluster(settings, opens_unknown=opens_unknown)
     try:
@@ -263,7 +263,7 @@ async def raft_cluster(
 
 
 @asynccontextmanager
-async def _without_failures(*nodes: int) -> AsyncGenerator[RaftCluster, None]:
+async def _without_failures(*nodes: int) -> AsyncGenerator[RaftCluster]:
     async with raft_cluster(*nodes) as cluster:
         yield cluster
         for member in cluster.members.values():

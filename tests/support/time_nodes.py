@@ -106,7 +106,7 @@ class TimeNodes(NodeCluster):
         while True:
             try:
                 return await call()
-            except (NotLeaderError, OffsetNotAvailableError, SealingError, TimedOutError):
+            except NotLeaderError, OffsetNotAvailableError, SealingError, TimedOutError:
                 if asyncio.get_running_loop().time() > deadline:
                     raise
                 await asyncio.sleep(0.02)

@@ -127,7 +127,7 @@ def try_append_pack(
                 found[partition] = head.end_offset
             last_frame = partition, found[partition]
         return SavedFile(file.name, file.size_bytes, compute_digest(file.iter_chunks()), last_frame), found
-    except (DamagedBackupError, OSError):
+    except DamagedBackupError, OSError:
         return None
 
 

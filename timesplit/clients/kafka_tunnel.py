@@ -35,7 +35,7 @@ def _is_reachable(servers: Servers, cluster_id: object) -> bool:
     with KafkaCluster(servers) as kafka:
         try:
             return all(one.call(METADATA, request).cluster_id == cluster_id for one in kafka.connect_to_all())
-        except (OSError, WireError):
+        except OSError, WireError:
             return False
         except LoginError:
             return True  # The first request reports it, if there is one.

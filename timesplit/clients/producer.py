@@ -99,7 +99,7 @@ class PartitionProducer:
         try:
             found = self._connection.receive(PRODUCE).responses[0].partition_responses[0]
             check_code(found.error_code, found.error_message or "producing a batch")
-        except (RetriableKafkaError, OSError, WireError):
+        except RetriableKafkaError, OSError, WireError:
             self._connection = None
             raise
         return found.base_offset

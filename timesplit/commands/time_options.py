@@ -51,7 +51,7 @@ def format_timestamp(count: int, units_per_ms: int = 1) -> str:
         instant = datetime.fromtimestamp(ms / 1000, UTC)
         if is_local():
             instant = instant.astimezone()
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return str(count)
     text = instant.isoformat(sep=" ", timespec="milliseconds")
     digits = str(units_per_ms + rest)[1:] if rest else ""
@@ -127,7 +127,7 @@ def _add_local_zone(text: str) -> str:
         parsed = datetime.fromisoformat(text)
         # A string of digits is epoch milliseconds, even if it looks like a date without dashes.
         return text if parsed.tzinfo is not None or text.isdecimal() else parsed.astimezone().isoformat()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return text
 
 

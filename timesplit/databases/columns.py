@@ -35,7 +35,7 @@ def convert_columns(
     for first in range(0, len(table), rows):
         try:
             found = _try_convert_slice(table.slice(first, rows), time, key, long_paths)
-        except (InvalidArgumentError, pa.ArrowException, TypeError, ValueError, OverflowError):
+        except InvalidArgumentError, pa.ArrowException, TypeError, ValueError, OverflowError:
             # The row-by-row path either succeeds, as for chunks whose dictionaries cannot be merged, or reports the
             # error.
             found = None
@@ -87,6 +87,6 @@ def _try_convert_keys(name: str, column: "pa.Array[Any]") -> list[bytes | None] 
     try:
         # Keys usually repeat, so each distinct value is converted once.
         found = {value: to_key(name, value) for value in {*values}}
-    except (InvalidArgumentError, TypeError):
+    except InvalidArgumentError, TypeError:
         return None
     return [found[value] for value in values]

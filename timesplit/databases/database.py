@@ -297,7 +297,7 @@ class Database:
         changes = TopicChanges(configs={**add_text_numbers(before.configs, keys)})
         try:
             return self._node.alter_topic(topic, changes)
-        except (InvalidConfigError, InvalidRequestError):
+        except InvalidConfigError, InvalidRequestError:
             # A cluster rejects the setting until all of its nodes are upgraded.
             issue_insert_warnings([describe_unmarked(keys)])
             return before
@@ -772,7 +772,7 @@ class Database:
     def _fetch_schema(self, topic: str) -> Schema | None:
         try:
             return self._node.topic(_check_topic_name(topic)).schema
-        except (TimesplitError, ShardingError, StoreError):
+        except TimesplitError, ShardingError, StoreError:
             return None  # The insert reports its own errors, and may be allowed without the description.
 
     def _list_mistakes(
@@ -793,7 +793,7 @@ class Database:
         self._time_checks.add((topic, time))
         try:
             configs = self._node.topic(topic).configs
-        except (TimesplitError, ShardingError, StoreError):
+        except TimesplitError, ShardingError, StoreError:
             return []
         sets_time = configs.get("event.time.path") or configs.get("message.timestamp.type") == "LogAppendTime"
         return [] if sets_time else [f"Topic {topic!r}: {mistake}"]
@@ -817,7 +817,7 @@ class Database:
         """Return the topic's settings as far as they are visible, or None if it has no watermark."""
         try:
             found = self._node.topic(topic)
-        except (TimesplitError, ShardingError):
+        except TimesplitError, ShardingError:
             return {}
         return found.configs if found.schema is not None or has_events(found.configs) else None
 

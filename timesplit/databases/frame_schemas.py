@@ -130,7 +130,7 @@ def _try_to_field(name: str, kind: Any) -> "pa.Field[Any] | None":  # noqa: ANN4
             frame = pandas.DataFrame({name: pandas.Series([], dtype=kind)})
         else:
             return None
-    except (pa.ArrowException, TypeError, ValueError):
+    except pa.ArrowException, TypeError, ValueError:
         return None
     return cast("pa.Table", _try_to_arrow_table(frame)).field(0)
 

@@ -102,7 +102,7 @@ def insert_uninterrupted(insert: Callable[[], PartResult]) -> PartResult:
     def start() -> None:
         try:
             threading.Thread(target=work, name="timesplit-insert", daemon=True).start()
-        except RuntimeError:  # Python 3.12 starts no thread during its exit.
+        except RuntimeError:  # Python starts no thread during its exit.
             work()
 
     return pending.run(start)

@@ -113,7 +113,7 @@ class RecordConverter:
             timestamps = None if time is None else [self._convert_time(time, _get_field(row, time)) for row in rows]
             keys = None if key is None else [to_key(key, _get_field(row, key)) for row in rows]
             values: list[bytes | None] = [orjson.dumps(row, serialize, options)[:-1] for row in contents]
-        except (InvalidArgumentError, orjson.JSONEncodeError):
+        except InvalidArgumentError, orjson.JSONEncodeError:
             return None
         return RecordColumns(values, keys, timestamps, measure_sizes(values, keys))
 
@@ -268,7 +268,7 @@ def to_key(name: str, value: object) -> bytes | None:
 def _convert_headers(headers: Headers) -> list[tuple[str, bytes | None]]:
     try:
         pairs = [(name, value) for name, value in (headers.items() if isinstance(headers, Mapping) else headers)]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise InvalidArgumentError("Headers must be a dict, or a sequence of (name, value) pairs.") from None
     for name, _ in pairs:
         if not isinstance(name, str):  # pyright: ignore[reportUnnecessaryIsInstance] - callers need not be typed

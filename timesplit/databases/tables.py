@@ -80,7 +80,7 @@ def try_to_table(given: object, time: str | None, key: str | None, *, keeps_unna
             frame = reset_index(given, required) if keeps_unnamed else reset_named_levels(given)
             try:
                 table = pa.Table.from_pandas(frame, preserve_index=False)
-            except (pa.ArrowInvalid, pa.ArrowTypeError):
+            except pa.ArrowInvalid, pa.ArrowTypeError:
                 return None
         else:
             _check_not_series(given)

@@ -135,7 +135,7 @@ class _TableUpdate:
         if self._snapshots.added_count:
             try:
                 table = self._changes.commit_transaction()
-            except (CommitFailedException, TableAlreadyExistsError):
+            except CommitFailedException, TableAlreadyExistsError:
                 self._folder.discard()
                 raise
             self._cleanup.delete_unused(table.snapshots())

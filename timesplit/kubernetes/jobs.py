@@ -122,5 +122,5 @@ def fetch_health(pod: Pod) -> Sequence[HealthReason] | None:
         with closing(make_connection(settings)) as connection:
             connection.request("GET", "/health/ready")
             return msgspec.json.decode(connection.getresponse().read(), type=_Health).reasons
-    except (OSError, http.client.HTTPException, msgspec.DecodeError):
+    except OSError, http.client.HTTPException, msgspec.DecodeError:
         return None

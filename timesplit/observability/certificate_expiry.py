@@ -50,7 +50,7 @@ class CertificateMonitor:
         """Read the certificate's expiry time, and log a warning once a day if it is near. Blocks briefly."""
         try:
             self._expires_s = _read_expiry(self._files)
-        except (SetupError, ssl.SSLError):
+        except SetupError, ssl.SSLError:
             return  # the listeners report this when they load the files
         days, now_s = self.days_left, self._now_s()
         if days >= EXPIRY_WARNING_DAYS or now_s - self._warned_s < DAY_S:

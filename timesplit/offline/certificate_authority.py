@@ -142,7 +142,7 @@ def _read_hosts(certificate: Path) -> Sequence[str]:
     try:
         extensions = x509.load_pem_x509_certificate(certificate.read_bytes()).extensions
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (FileNotFoundError, x509.ExtensionNotFound):
+    except FileNotFoundError, x509.ExtensionNotFound:
         return ()
     except ValueError as error:
         raise TimesplitError(f"Cannot read the certificate {certificate}: {error}") from error

@@ -227,7 +227,7 @@ def _check_packs(folder: Path, group: GroupReport, catalog: Catalog | None) -> I
         yield from (LogFinding(str(found.path), found.what, is_damage=True) for found in damages)
         try:
             history.add(PackName.parse(path.name).topic_id, path)
-        except (DamagedPackError, ValueError):
+        except DamagedPackError, ValueError:
             if not damages:
                 yield LogFinding(str(path), "the file name is not a valid pack name", is_damage=False)
     if group.checkpoint is None or group.is_damaged or group.group_id == CATALOG_GROUP:

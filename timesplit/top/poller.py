@@ -140,7 +140,7 @@ def _fetch_group(client: HttpClient, listed: Mapping[str, object]) -> GroupSnaps
     """
     try:
         found = _get_json(client, f"/groups/{quote(str(listed['group']), safe='')}")
-    except (NodeUnreachableError, ProblemError):
+    except NodeUnreachableError, ProblemError:
         return None
     offsets = cast("Sequence[Mapping[str, int | None]]", found["offsets"])
     lags = [lag for one in offsets if (lag := one["lag"]) is not None]

@@ -73,7 +73,7 @@ def _read_cells(bytes_max: int) -> int:
             if sheet.visible == SheetVisibleEnum.Visible:
                 for row in book.get_sheet_by_name(sheet.name, load_merged_cells=False).iter_rows():
                     budget.charge(CELL_BYTES * len(row) + sum(len(cell) for cell in row if isinstance(cell, str)))
-    except (FileTooLargeError, MemoryError):
+    except FileTooLargeError, MemoryError:
         return TOO_LARGE_EXIT
     except CalamineError as error:
         # `SheetTable` hits any other error within the same memory limit, and reports it.

@@ -56,7 +56,7 @@ class PartitionEndpoints:
         try:
             stream = await open_stream(self.node, topic.name, is_status_only=True)
             held_by, ends = (await stream.describe_watermark()).held_by, await stream.list_partition_ends()
-        except (NotReplicatedHereError, NotLeaderError, TimedOutError):
+        except NotReplicatedHereError, NotLeaderError, TimedOutError:
             if may_redirect == "true":
                 raise
             indexes = range(topic.partition_count)

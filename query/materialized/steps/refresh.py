@@ -60,7 +60,7 @@ async def refresh_view(context: StepContext, topic_id: UUID, wanted: TimeRange) 
     deadline_s = asyncio.get_running_loop().time() + PREPARATION_S_MAX
     try:
         return RefreshResult(await _repeat_attempts(context, topic_id, wanted, deadline_s))
-    except (NotLeaderError, ClosingError):
+    except NotLeaderError, ClosingError:
         raise
     except BlockedError as error:
         cause = f"It is blocked. {error}"
@@ -106,7 +106,7 @@ async def _repeat_attempts(context: StepContext, topic_id: UUID, wanted: TimeRan
                 if replacement is not None:
                     await refresh.commit(replacement)
                     return replacement.span
-            except (StaleSnapshotError, ChangedMeanwhileError, HandingOverError, IndexingError):
+            except StaleSnapshotError, ChangedMeanwhileError, HandingOverError, IndexingError:
                 pass  # Nothing was replaced, and the next attempt reads everything again.
             await asyncio.sleep(ATTEMPT_PAUSE_S)
         raise TimeoutError

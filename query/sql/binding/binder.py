@@ -122,7 +122,7 @@ def bind_names(tree: Json, schemas: Mapping[str, Schema | None], others: Mapping
     binder = _Binder(schemas, others)
     try:
         binder.bind_query(get_root(tree), None, {})
-    except (RecursionError, _TooLargeError):
+    except RecursionError, _TooLargeError:
         return Binding(respelled=binder.binding.respelled)
     return binder.binding
 

@@ -115,7 +115,7 @@ def try_collect_rows(plan: DirectPlan, bound: BoundSelect, scan: ScanPlan) -> li
             else:
                 return batches
     # The retry in a thread also reports the damage, so that the statement continues on another replica.
-    except (WouldWaitError, DamagedRunError, DamagedPackError):
+    except WouldWaitError, DamagedRunError, DamagedPackError:
         pass
     for name in PlanCounts.__slots__:
         setattr(scan.counts, name, 0)

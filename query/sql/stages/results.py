@@ -188,7 +188,7 @@ def merge_metadata(
     )
 
 
-class ResultStream(AsyncGenerator["pa.RecordBatch", None]):
+class ResultStream(AsyncGenerator["pa.RecordBatch"]):
     """An async generator of result batches that releases its connection even if it is closed before it starts."""
 
     def __init__(

@@ -239,7 +239,7 @@ class UploadedRuns:
             try:
                 work = partial(self._find_matches, run, [one.erasure for one in unsearched])
                 found = await run_slow_work(work, limiter=self._limiter)
-            except (MissingObjectError, DamagedRunError):
+            except MissingObjectError, DamagedRunError:
                 storage.suspect(key)
                 await storage.confirm_bucket()
                 await storage.drop_blocks(key)

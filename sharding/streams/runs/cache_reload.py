@@ -130,7 +130,7 @@ def _find_run(splits: Sequence[HistoricSplit], column: CachedColumn) -> RunFile 
 def _read_columns(path: Path) -> list[CachedColumn]:
     try:
         return msgspec.msgpack.decode(path.read_bytes(), type=list[CachedColumn])
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+    except OSError, msgspec.DecodeError, UnicodeDecodeError:
         return []
 
 

@@ -220,7 +220,7 @@ def make_copy_name(manifest: SplitManifest) -> str:
 def is_intact_copy(path: Path, pace: Throttle = no_throttle) -> bool:
     try:
         TickCopy.unpack(data := path.read_bytes())
-    except (OSError, DamagedRunError):
+    except OSError, DamagedRunError:
         return False
     pace(len(data))
     return True

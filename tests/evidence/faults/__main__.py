@@ -255,7 +255,7 @@ def run(options: argparse.Namespace) -> dict[str, object]:
         fault_run = FaultRun(options, Path(folder))
         try:
             return _run(fault_run)
-        except (AssertionError, RuntimeError):  # RuntimeError: a node did not start
+        except AssertionError, RuntimeError:  # RuntimeError: a node did not start
             fault_run.print_diagnostics()
             raise
         finally:

@@ -283,7 +283,7 @@ class Comparison:
         try:
             expected = self.plain.sql(statement.spell(is_plain=True)).to_arrow_table()
             found = await run_query(self.sql, text, values)
-        except (duckdb.Error, InvalidQueryError):
+        except duckdb.Error, InvalidQueryError:
             return
         self.counts.update(with_parameters=1)
         expected = expected.rename_columns(found.column_names)

@@ -134,7 +134,7 @@ def count_losses(log_writer: type[LogWriter], disk: type[FaultyDisk]) -> int:
     for seed in range(40):
         try:
             run_with_crashes(seed, [60 + seed, None], log_writer, disk)
-        except (LostEntryError, CorruptLogError):
+        except LostEntryError, CorruptLogError:
             count += 1
     return count
 

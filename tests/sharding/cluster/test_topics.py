@@ -285,7 +285,7 @@ async def test_topics_can_be_created_across_crashes_of_the_catalog_leader() -> N
             await cluster.crash(leader)
             try:
                 await creating
-            except (NotLeaderError, TimedOutError):
+            except NotLeaderError, TimedOutError:
                 await asyncio.sleep(2)
                 await cluster.node(creator).topic_admin.ensure_topic(f"t{number}")
             await cluster.append(f"t{number}", b"x")

@@ -75,7 +75,7 @@ async def retry(call):
     async def is_served():
         try:
             await call()
-        except (NotLeaderError, TimedOutError):
+        except NotLeaderError, TimedOutError:
             return False
         return True
 

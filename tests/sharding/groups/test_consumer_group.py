@@ -85,7 +85,7 @@ class GroupModel:
         update = GroupUpdate(self.state, self.topics, members_max=100)
         try:
             response = handle_heartbeat(update, client.heartbeat())
-        except (FencedMemberEpochError, UnknownMemberError):
+        except FencedMemberEpochError, UnknownMemberError:
             client.epoch = JOIN_EPOCH
             return
         self.write(update)

@@ -651,7 +651,7 @@ async def test_acknowledged_batches_survive_and_replicas_are_equal_after_random_
 
         try:
             harness.append(make_batch(value, producer=producer), partition=partition, on_done=on_done)
-        except (NotLeaderError, HandingOverError, OutOfOrderSequenceError):
+        except NotLeaderError, HandingOverError, OutOfOrderSequenceError:
             return False
         sent[value] = partition
         return True

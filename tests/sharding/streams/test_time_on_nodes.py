@@ -110,7 +110,7 @@ async def add_partitions(nodes: TimeNodes, node_id: int, count: int) -> Topic:
     while True:
         try:
             await nodes.node(node_id).topic_admin.create_partitions("t", count)
-        except (NotLeaderError, TimedOutError):
+        except NotLeaderError, TimedOutError:
             await asyncio.sleep(0.02)
         except InvalidPartitionsError:
             break

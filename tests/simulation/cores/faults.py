@@ -191,7 +191,7 @@ def transfer(world: "World", to: int | None = None) -> bool:
     assert leader.core is not None
     try:
         leader.core.transfer(NodeId(to or world.any_member().node_id), world.now_ms + leader.skew_ms)
-    except (NotLeaderError, ValueError):
+    except NotLeaderError, ValueError:
         return False
     world.drive(leader)
     return True

@@ -178,7 +178,7 @@ class SimulatedGroup:
             body = self.new_body()
             try:
                 core.propose((body,), len(body))
-            except (NotLeaderError, LogBusyError):
+            except NotLeaderError, LogBusyError:
                 break
             self.counts["proposed"] += 1
             member.proposed_term = core.term

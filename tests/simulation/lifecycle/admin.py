@@ -69,7 +69,7 @@ class Admin:
             try:
                 async with self._interrupt_on_retirement(address):
                     code = await run_blocking(lambda argv=argv: command.main(argv, standalone_mode=False), output)
-            except (RetriableError, TimeoutError):
+            except RetriableError, TimeoutError:
                 # A command gives up at once if its first request fails.
                 await self.client.back_off()
             else:

@@ -47,6 +47,6 @@ def decompress(path: Path) -> bytes:
         elif raw.startswith(FILE_MAGIC):
             pack = PackFile(path)
             parts += [bytes(pack.read(row)) for partition in pack.partitions for row in pack.rows(partition)]
-    except (pa.ArrowException, OSError, DamagedPackError):
+    except pa.ArrowException, OSError, DamagedPackError:
         pass  # A power cut has torn the file, so only its raw bytes can be searched.
     return b"".join(parts)

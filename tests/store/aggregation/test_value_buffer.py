@@ -72,9 +72,3 @@ def test_large_distinct_counts_are_within_a_few_percent() -> None:
         found.fold(np.zeros(len(part), np.int64), Column(part), np.arange(len(part)))
     found.finalize(1)
     assert found.counts[0] == pytest.approx(100_000, rel=0.02)
-
-
-def test_the_error_names_the_sketches_extra_if_it_is_not_installed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(__import__("sys").modules, "datasketches", None)
-    with pytest.raises(QueryTooLargeError, match=r"pip install '\.\[sketches\]'"):
-        feed(GroupQuantiles(RANKS, 10_000), np.arange(20_000.0), np.zeros(20_000, np.int64))

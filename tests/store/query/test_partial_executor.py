@@ -71,7 +71,7 @@ def test_sketches_are_sent_and_merged(world, monkeypatch):  # noqa: F811
     assert any(one.groups.attributes["price"].quantiles.sketches for one in partials)
     assert any(one.groups.attributes["price"].distinct.sketches for one in partials)
     (row,) = finish(query, partials).to_pylist()
-    # The sketch is randomized, and this is many times its error.
+    # This is many times the error of a sketch.
     assert (prices <= row["p50(price)"]).mean() == pytest.approx(0.5, abs=0.1)
     assert row["distinct(price)"] == pytest.approx(len(set(prices)), rel=0.1)
 

@@ -19,7 +19,6 @@ from store.model.events import Record
 from store.records.batches import decode_records
 from store.runs.timestamp_units import microsecond_columns
 from tests.released.write_backup import PARTITION_COUNTS
-from tests.support.archives import extract_archive
 from tests.support.backup_nodes import BackupNodes, backup_nodes
 from timesplit.backups.erased_records import STUB_PREFIX
 from timesplit.backups.layout import SavedFile, SavedTopic, commit_backup, read_backup, verify_files
@@ -224,7 +223,7 @@ async def test_a_sealed_topic_without_a_schema_is_restored_with_fewer_replicas_t
 async def test_a_backup_of_the_last_release_is_restored_and_continued(tmp_path: Path) -> None:
     expected = json.loads((RELEASED / "backup.json").read_text())
     with tarfile.open(RELEASED / "backup.tar.xz") as archive:
-        extract_archive(archive, tmp_path)
+        archive.extractall(tmp_path)
     async with backup_nodes(tmp_path) as nodes:
         assert (await nodes.restore("payments", "payments")).notes == []
         (note,) = (await nodes.restore("trades", "trades")).notes

@@ -10,7 +10,6 @@ import pytest
 
 from sharding.errors import NotLeaderError
 from store.model.events import TIMESTAMP_MS_MAX, Record
-from tests.support.archives import extract_archive
 from tests.support.backup_nodes import backup_nodes
 from tests.support.built_in_registry import record_schema
 from tests.support.polling import until_true
@@ -208,7 +207,7 @@ async def test_a_compacted_topic_with_a_schema_is_restored(tmp_path):
 
 async def test_a_backup_in_the_first_format_is_restored_without_an_index(tmp_path):
     with tarfile.open(RELEASED / "backup.tar.xz") as archive:
-        extract_archive(archive, tmp_path)
+        archive.extractall(tmp_path)
     async with small_nodes(tmp_path) as nodes:
         restored = await restore_unindexed(nodes, "trades", "copy")
         counted = await nodes.http("GET", "/topics/copy/aggregate", format="json")

@@ -36,7 +36,7 @@ def test_closing_ends_concurrent_inserts_and_keeps_the_acknowledged_ones(tmp_pat
         for n in range(first, first + 100_000):
             try:
                 database.insert("numbers", [{"n": n}] * (1 + n % 2))
-            except (ClosedError, InsertError, ShardingError):
+            except ClosedError, InsertError, ShardingError:
                 return
             acknowledged.append(n)
             if len(acknowledged) > 20:

@@ -61,7 +61,7 @@ def explain_response(
     cause = _STATUS_CAUSES.get(status, SyncCause.CLOUD_UNAVAILABLE if status >= 500 else SyncCause.REJECTED_REQUEST)
     try:
         problem = msgspec.json.decode(body, type=_Problem)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         message = f"{url} responded with HTTP status {status}, from a proxy or a server other than Timesplit."
         if cause is SyncCause.TOO_LARGE:
             return ProxyLimitError(cause, message)

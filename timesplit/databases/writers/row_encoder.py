@@ -65,7 +65,7 @@ class RowEncoder:
                 size_bytes += len(key or b"")
             if self._time is not None:
                 timestamp_ms = self._try_read_time_ms(row[self._time])
-        except (KeyError, orjson.JSONEncodeError, InvalidArgumentError):
+        except KeyError, orjson.JSONEncodeError, InvalidArgumentError:
             # The general path follows a path such as `device.id`, and describes errors.
             return self._encode_any(row)
         if size_bytes > self._safe_bytes_max or (timestamp_ms is None and self._time is not None):

@@ -200,7 +200,7 @@ def _find_traceparents(batch: memoryview) -> Iterator[str]:
             payload = batch[HEADER_BYTES : HEADER_BYTES + SCAN_BYTES_MAX]
         else:
             payload = decompress(codec, batch[HEADER_BYTES:], SCAN_BYTES_MAX)
-    except (StoreError, ValueError):
+    except StoreError, ValueError:
         return
     for found in islice(_TRACEPARENT.finditer(payload), LINKS_MAX):
         yield found[1].decode()

@@ -124,7 +124,7 @@ def _list_members(call: Call, operand: Json) -> list[tuple[str, object]]:
         operand = get_node(operand, "child")
     try:
         constant: object = json.loads(call.read_text(operand) or "", object_pairs_hook=lambda pairs: dict(pairs[::-1]))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
     members: list[tuple[str, object]] = [("", constant)] if isinstance(constant, dict) else []
     for pointer, value in members:
