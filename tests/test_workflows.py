@@ -62,7 +62,8 @@ def test_every_wheel_and_image_is_checked_for_the_kernel() -> None:
 def test_the_oldest_supported_python_builds_the_wheel() -> None:
     """A wheel installs only on the version that built it and on later ones."""
     assert PYPROJECT["project"]["requires-python"] == f">={PYTHONS[0]}"
-    assert f"Python {PYTHONS[0]} to {PYTHONS[-1]}" in (ROOT / "docs" / "operations" / "installation.md").read_text()
+    assert (ROOT / ".python-version").read_text().strip() == PYTHONS[0]
+    assert f"needs Python {PYTHONS[0]}" in (ROOT / "docs" / "operations" / "installation.md").read_text()
 
 
 def test_only_jobs_that_the_owner_has_enabled_may_write() -> None:

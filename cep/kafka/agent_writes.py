@@ -13,6 +13,8 @@ import faust
 from aiokafka.errors import RebalanceInProgressError
 from faust.types import FutureMessage, ProducerT
 
+from oscompat.futures import wait_shielded
+
 from ..errors import CepError, OutputError, PlanError
 from .clients import is_retriable
 from .table_ownership import TableOwnership
@@ -67,7 +69,7 @@ class AgentWrites:
         async with asyncio.timeout(self._app.conf.producer_request_timeout):
             await self._app.producer.flush()
             # Faust fails when it completes a future that was cancelled.
-            results = await asyncio.shield(asyncio.gather(*sent, return_exceptions=True))
+            results = await wait_shielded(asyncio.gather(*sent, return_exceptions=True))
         for error in results:
             if isinstance(error, Exception):
                 if is_retriable(error):

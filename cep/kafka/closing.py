@@ -16,6 +16,8 @@ import aiokafka
 from aiokafka.client import AIOKafkaClient
 from aiokafka.errors import KafkaConnectionError
 
+from oscompat.futures import wait_shielded
+
 
 class ClosingClient(AIOKafkaClient):
     """A connection pool that has no connection after `close`, whatever was under way."""
@@ -91,7 +93,7 @@ async def close_all(*closings: Coroutine[Any, Any, None]) -> None:
     """
     all_closed = asyncio.gather(*closings, return_exceptions=True)
     try:
-        await asyncio.shield(all_closed)
+        await wait_shielded(all_closed)
     except asyncio.CancelledError:
         all_closed.cancel()
         await all_closed

@@ -12,6 +12,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from oscompat.futures import wait_shielded
+
 from ..kafka.agent_writes import AgentWrites
 from ..kafka.membership import SESSION_S_MAX, Membership
 from ..kafka.status_reporter import DEADLINE_S, LAST_DEADLINE_S, ReportSink, StatusReporter
@@ -112,7 +114,7 @@ class Watchdog:
                     self._loop.call_soon_threadsafe(self._answer_ping)
         senders.cancel()
         with suppress(asyncio.CancelledError, TimeoutError):
-            await asyncio.wait_for(asyncio.shield(senders), RETRY_S)
+            await asyncio.wait_for(wait_shielded(senders), RETRY_S)
         endings = [self._end_reports(*reporters)] if reporters else []
         await asyncio.gather(self.membership.close(), *endings, return_exceptions=True)
 

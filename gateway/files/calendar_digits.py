@@ -27,7 +27,7 @@ def parse_digits(numbers: NDArray[np.int64], width: int) -> tuple[NDArray[np.int
     year, month, day = date // 10_000, date // 100 % 100, date % 100
     hour, minute, millisecond = clock // 10**7, clock // 10**5 % 100, clock % 10**5
     months = ((year - 1970) * 12 + month - 1).astype("datetime64[M]")
-    days = months.astype("datetime64[D]") + (day - 1)
+    days = months.astype("datetime64[D]") + (day - 1).astype("timedelta64[D]")
     is_valid &= (month >= 1) & (month <= 12) & (days.astype("datetime64[M]") == months)
     is_valid &= (hour < 24) & (minute < 60) & (millisecond < 60_000)
     return days.astype(np.int64) * _DAY_MS + hour * 3_600_000 + minute * 60_000 + millisecond, is_valid

@@ -117,12 +117,12 @@ def check_pattern(pattern: str) -> None:
     directives = set(_DIRECTIVE.findall(pattern))
     if "Z" in directives:
         raise FileError(f"the time format {pattern!r} has %Z, which ignores the zone: use %z for offsets such as +0100")
+    if directives.isdisjoint(_YEARS):
+        raise FileError(f"the time format {pattern!r} has no year: write a strptime pattern such as '%Y-%m-%d %H:%M'")
     try:
         _strptime(_EXAMPLE.strftime(pattern), pattern)
     except (ValueError, re.error) as error:
         raise FileError(f"the time format {pattern!r} is not a valid strptime pattern: {error}") from error
-    if directives.isdisjoint(_YEARS):
-        raise FileError(f"the time format {pattern!r} has no year: write a strptime pattern such as '%Y-%m-%d %H:%M'")
     _check_no_field_is_ignored(pattern, directives)
 
 

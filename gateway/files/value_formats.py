@@ -214,7 +214,7 @@ def _to_epoch_us(parts: dict[str, pa.Array], is_valid: NDArray[np.bool_], *, has
     is_in_range &= ~has_meridiem | ((hour >= 1) & (hour <= 12))
     hour = np.where(has_meridiem, hour % 12 + 12 * np.asarray(pc.equal(meridiem, "p")), hour)
     months = ((year - 1970) * 12 + np.where(is_in_range, month, 1) - 1).astype("datetime64[M]")
-    days = months.astype("datetime64[D]") + (day - 1)
+    days = months.astype("datetime64[D]") + (day - 1).astype("timedelta64[D]")
     is_in_range &= days.astype("datetime64[M]") == months
     seconds = days.astype(np.int64) * 86_400 + hour * 3_600 + minute * 60 + second - _zone_seconds(parts["z"])
     return pa.array(seconds * 1_000_000 + np.asarray(fraction), mask=~is_in_range)

@@ -20,6 +20,10 @@ MANUAL_PATH: Final = "/manual"
 HOME: Final = "docs/index.md"
 TOP_PAGES: Final = ("README.md", "CHANGELOG.md", "ARCHITECTURE.md", "CONTRIBUTING.md")
 TYPES: Final = {".md": "text/html", ".png": "image/png", ".svg": "image/svg+xml"}
+# The diagrams have inline styles, which the node's usual policy forbids.
+DIAGRAM_HEADERS: Final = {
+    "content-security-policy": "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'"
+}
 
 
 class Manual:
@@ -38,7 +42,9 @@ class Manual:
         name = scope["path"].removeprefix(f"{MANUAL_PATH}/")
         if name:
             body = await anyio.to_thread.run_sync(self._load, name, limiter=self._limiter)
-            response = Response(body, media_type=TYPES[Path(name).suffix])
+            response = Response(
+                body, headers=DIAGRAM_HEADERS if name.endswith(".svg") else None, media_type=TYPES[Path(name).suffix]
+            )
         else:
             response = RedirectResponse(f"{MANUAL_PATH}/{HOME}")
         await response(scope, receive, send)

@@ -61,8 +61,10 @@ class RequestMiddleware:
                 if scope["path"] == METERED_PATH and message["status"] == HTTPStatus.OK:
                     await send(message)
                     return
-                headers = [*message.get("headers", ()), *BROWSER_HEADERS]
-                if b"cache-control" not in dict(headers):
+                headers = list(message.get("headers", ()))
+                own = dict(headers)
+                headers += [header for header in BROWSER_HEADERS if header[0] not in own]
+                if b"cache-control" not in own:
                     headers.append((b"cache-control", _default_cache_control(scope["path"])))
                 message["headers"] = headers
                 if message["status"] == HTTPStatus.UNAUTHORIZED:

@@ -4,6 +4,8 @@ import asyncio
 from contextlib import suppress
 from typing import Final, cast
 
+from oscompat.futures import wait_shielded
+
 from .messages import ProtocolError, parse_length
 
 READ_AHEAD_BYTES: Final = 64 << 10
@@ -101,7 +103,7 @@ class MessageStream(asyncio.Protocol):
                 async with asyncio.timeout(timeout_s):
                     await self.flush()
                     self.transport.close()
-                    await asyncio.shield(self.lost)
+                    await wait_shielded(self.lost)
         finally:
             if not self.lost.done():
                 self.transport.abort()

@@ -17,6 +17,7 @@ import anyio
 import anyio.to_thread
 import msgspec
 
+from oscompat.futures import wait_shielded
 from raft.observers import Observers
 from sharding.api.data_formats import REGISTRY_MIN_FORMAT
 from sharding.api.partitions import AppendResult, FetchResult, PartitionsApi
@@ -249,7 +250,7 @@ class SchemasLog:
     async def prepare_write(self) -> None:
         """Wait for the outcome of this node's last append, and then catch up. Raises: RegistryError."""
         if self._append is not None:
-            await asyncio.shield(self._append)
+            await wait_shielded(self._append)
             self._append = None
         await self.catch_up()
 
@@ -273,7 +274,7 @@ class SchemasLog:
             done: asyncio.Future[AppendResult | Exception] = asyncio.get_running_loop().create_future()
             partition.append(batch, acks=-1, now_ms=now_ms, on_done=done.set_result)
             self._append = done
-            if isinstance(result := await asyncio.shield(done), Exception):
+            if isinstance(result := await wait_shielded(done), Exception):
                 raise result
             offset += len(chunk)
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import anyio
 import anyio.to_thread
 
+from oscompat.futures import wait_shielded
 from raft.tasks import start_awaited
 from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.consistency import FULLY_FRESH, LINEARIZABLE, Consistency, Finality, Freshness
@@ -184,7 +185,7 @@ class _ResultStream(AsyncGenerator["pa.RecordBatch"]):
         """
         task = start_awaited("history search", self._ticket.run_in_thread(self._compute_next))
         try:
-            return await asyncio.shield(task)
+            return await wait_shielded(task)
         except (DamagedRunError, DamagedPackError) as error:
             for specific in [one.report_damage(error) for one in self._snapshots]:
                 if specific is not None:

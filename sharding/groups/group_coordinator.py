@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, TypeVar, cast
 
+from oscompat.futures import wait_shielded
 from raft.clock import Clock
 from raft.errors import NotLeaderError as RaftNotLeaderError
 
@@ -687,7 +688,7 @@ class SlotCoordinator:
         # Retrieve the error even if the caller is cancelled, so that asyncio does not report it.
         written.add_done_callback(_get_write_error)
         try:
-            return await asyncio.shield(written)
+            return await wait_shielded(written)
         except (NotLeaderError, OverloadedError, StorageFullError) as error:
             raise _to_coordinator_error(error) from error
 

@@ -20,6 +20,7 @@ import anyio
 import anyio.to_thread
 import msgspec
 
+from oscompat.futures import wait_shielded
 from oscompat.pinned_paths import to_real_paths
 from raft.errors import RaftError
 from raft.interfaces import GroupId, NodeId
@@ -364,7 +365,7 @@ class Scrubber:
         try:
             with anyio.fail_after(READER_WAIT_S):
                 for item in _list_suspects(shard):
-                    is_intact &= await asyncio.shield(self._start_repair(item))
+                    is_intact &= await wait_shielded(self._start_repair(item))
         except TimeoutError as error:
             raise OffsetNotAvailableError(f"A pack of shard {shard.shard_id} is being repaired. Try again.") from error
         if not is_intact and self._source.has_unreachable_replica(shard):
@@ -376,7 +377,7 @@ class Scrubber:
 
     async def repair(self, item: ScrubItem) -> bool:
         """Repair a file, and return whether it is intact afterwards."""
-        return await asyncio.shield(self._start_repair(item))
+        return await wait_shielded(self._start_repair(item))
 
     def _start_repair(self, item: ScrubItem) -> "asyncio.Task[bool]":
         """Return the running repair task for a file, starting one if there is none."""

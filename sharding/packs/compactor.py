@@ -21,6 +21,7 @@ import anyio.to_thread
 import msgspec
 import numpy as np
 
+from oscompat.futures import wait_shielded
 from raft.tasks import start_awaited, start_service
 from store.errors import DamagedPackError, JobError
 from store.jobs.pack_job import PackJob, PartitionRows, TopicToPack, WrittenPack
@@ -266,7 +267,7 @@ class PackRewriter:
                 return  # An input was evicted, expired or replaced before the job had read it.
             swapping = start_awaited("swap packs", self._swap_locked(shard, rewrite))
             try:
-                await asyncio.shield(swapping)
+                await wait_shielded(swapping)
             except asyncio.CancelledError:
                 # A started swap must finish before the folder can be reopened.
                 await swapping

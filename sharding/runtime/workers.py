@@ -22,6 +22,7 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
 import anyio
 
 from oscompat.forks import FORK_LOCK, make_private_socket_pair
+from oscompat.futures import wait_shielded
 from oscompat.processes import LAUNCHER_VARIABLE
 from store.limits.job_buffers import ROOM_VARIABLE
 from store.limits.native_pools import ARENAS_MAX, ARENAS_VARIABLE, WORKER_THREADS, make_pool_variables
@@ -141,7 +142,7 @@ class WorkerProcess:
     async def aclose(self) -> None:
         self.stop()
         with anyio.CancelScope(shield=True):
-            await asyncio.shield(asyncio.wrap_future(self._ended))
+            await wait_shielded(asyncio.wrap_future(self._ended))
 
     def _run(self) -> None:
         for function, result in iter(self._calls.get, None):

@@ -6,6 +6,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Final, NamedTuple
 
+from oscompat.futures import wait_shielded
+
 OVERDUE_S: Final = 60.0
 """After this time, a waiting channel precedes those of its topic that have lower watermarks."""
 
@@ -44,7 +46,7 @@ class DeliverySlots:
                 if not waiter.granted.done():
                     await heartbeat[1]()
             # Only `_grant` completes the future, so that it shows whether the slot is held even after a cancellation.
-            await asyncio.shield(waiter.granted)
+            await wait_shielded(waiter.granted)
             yield
         finally:
             if waiter.granted.done():

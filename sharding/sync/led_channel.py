@@ -2,6 +2,8 @@
 
 import asyncio
 
+from oscompat.futures import wait_shielded
+
 from ..errors import NotLeaderError
 from ..shards.commands.sources import SetOutbound
 from ..shards.outbound_channel import OutboundChannel
@@ -41,5 +43,5 @@ class LedChannel:
             self._pending = self.shard.submit(command)
             # The next commit must wait for this one even if the caller is cancelled.
             self._pending.add_done_callback(asyncio.Future[object].exception)
-            if not await asyncio.shield(self._pending):
+            if not await wait_shielded(self._pending):
                 raise NotLeaderError(message="The state of the channel has changed in the meantime. Retry.")

@@ -77,11 +77,12 @@ class QuantileSketch:
         """Return the smallest kept value with at least this fraction of the input at or below it."""
         if not self.size:
             return math.nan
-        values = np.concatenate(self._levels)
+        values: NDArray[np.float64] = np.concatenate(self._levels)
         weights = np.repeat(1 << np.arange(len(self._levels)), [len(level) for level in self._levels])
         order = np.argsort(values)
         totals = np.cumsum(weights[order])
-        return float(values[order[np.searchsorted(totals, rank * totals[-1])]])
+        position = int(np.searchsorted(totals, rank * float(totals[-1])))
+        return float(values[order][position])
 
     def _extend(self, height: int, values: NDArray[np.float64]) -> None:
         if height == len(self._levels):
@@ -95,9 +96,13 @@ class QuantileSketch:
             level = np.sort(self._levels[height])
             unpaired = len(level) % 2
             # The checksum is the coin that chooses between the values of each pair, so that the errors cancel out.
-            first = unpaired + crc32(level.data) % 2
+            # It includes the size of the input so far, because equal batches would otherwise get the same coin.
+            first = unpaired + crc32(level.data, self._count_input() % 2**32) % 2
             self._levels[height] = level[:unpaired].copy()
             self._extend(height + 1, level[first::2])
+
+    def _count_input(self) -> int:
+        return sum(len(level) << height for height, level in enumerate(self._levels))
 
     def _list_capacities(self) -> list[int]:
         depths = reversed(range(len(self._levels)))

@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Final, Protocol
 
 from ..errors import StoreError
+from .page_cache import read_cached
 
 RESERVED_BYTES_MIN: Final = 1 << 20
 """Smaller allocations need no reservation."""
@@ -142,13 +143,7 @@ def read_at(file: int, count: int, start: int) -> bytes:
     """
     if _thread_state.may_wait:
         return os.pread(file, count, start)
-    if not hasattr(os, "RWF_NOWAIT"):
-        raise WouldWaitError("This system does not support non-blocking file reads.")
-    data = bytearray(count)
-    try:
-        is_complete = os.preadv(file, [data], start, os.RWF_NOWAIT) == count
-    except OSError:  # the read needs the disk, or the file system does not support RWF_NOWAIT
-        is_complete = False
-    if not is_complete:
+    data = read_cached(file, count, start)
+    if data is None:
         raise WouldWaitError("The data is not in the page cache.")
-    return bytes(data)
+    return data

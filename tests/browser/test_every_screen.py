@@ -159,6 +159,20 @@ def test_the_overview_orders_all_topics_without_a_request_for_any_one_of_them(vi
     expect(page.locator("#own")).to_contain_text("lag 80 records")
 
 
+def test_the_overview_omits_journals_and_has_room_for_a_long_group_name(tab: Page, visit: Open) -> None:
+    reader = "payments-fraud-detection-consumer-prod"
+    lags = {reader: 5, "timesplit-load-7d1d": 900, "timesplit-copy-7d1d": 900}
+    groups = [{"group": name, "topics": [{"topic": "telegraf", "lag": lag}]} for name, lag in lags.items()]
+    tab.route("**/api/v1/groups", lambda route: route.fulfill(json={"groups": groups, "is_partial": False}))
+    page = visit("topics")
+    page.get_by_label("order", exact=True).select_option("lag")
+    link = page.locator("#own tbody tr").first.get_by_role("link", name=reader)
+    for width, lines_max in (1280, 2), (1024, 4):
+        page.set_viewport_size({"width": width, "height": 900})
+        expect(link).to_be_in_viewport(ratio=1)
+        assert link.evaluate("(one) => one.getClientRects().length") <= lines_max
+
+
 def test_the_sidebar_keeps_the_selection_and_its_controls_in_sight(visit: Open) -> None:
     page = visit("manage?topic=telegraf")
     for selector in ("[aria-current=true]", "a.button", "input", ".fold"):

@@ -205,6 +205,21 @@ def test_a_narrowed_network_policy_still_admits_the_pods_of_the_chart(resources)
     assert peer_rule["from"] == [{"podSelector": {"matchLabels": {"app": "quotes"}}}]
 
 
+def test_a_load_balancer_keeps_the_clients_addresses_if_the_network_policy_needs_them() -> None:
+    external = SECURE | {"external": {"addresses": ADDRESSES}}
+    for policy, expected in ({}, None), ({"externalFrom": [OFFICE]}, "Local"):
+        service = render_resources(external | {"networkPolicy": policy})["Service", "quotes-1-external"]
+        assert service["spec"].get("externalTrafficPolicy") == expected
+
+
+@pytest.mark.parametrize(
+    "memory", [{"requests": {"memory": "2048Mi"}}, {"limits": {"memory": "10G"}}, {"limits": None}]
+)
+def test_a_memory_request_up_to_the_limit_is_accepted_in_any_unit(memory) -> None:
+    done = run_helm(SECURE | {"resources": memory}, "template", "timesplit")
+    assert done.returncode == 0, done.stderr
+
+
 def test_the_fixed_user_and_the_network_policy_can_be_left_out() -> None:
     values = {"bootstrap": False, "backup": BACKUP, "openshift": True, "networkPolicy": {"enabled": False}}
     resources = render_resources(values)
@@ -247,6 +262,9 @@ def test_the_manual_builds_the_image_that_the_chart_pulls() -> None:
         ({"admin": {"password": "secret"}}, "password"),
         ({"settings": {"retention": 1}}, "settings.retention"),
         ({"settings": {"members": "1@a:9192"}}, "settings.members"),
+        ({"resources": {"requests": {"memory": "8Gi"}}}, "Raise resources.limits.memory"),
+        ({"hooks": {"resources": {"requests": {"memory": "0.5G"}}}}, "Raise hooks.resources.limits.memory"),
+        ({"backup": {"resources": {"requests": {"memory": 2_000_000_000}}}}, "Raise backup.resources.limits.memory"),
         ({"podLabels": {"app": "other"}}, "podLabels.app"),
         ({"podAnnotations": {"timesplit/drained": "true"}}, "timesplit/drained"),
         ({"networkPolicy": {"from": [{"podSelector": {"app": "dashboard"}}]}}, "podSelector"),

@@ -248,17 +248,18 @@ async def test_a_deep_statement_is_computed_or_rejected_as_invalid(tmp_path):
         await fill(node, 1)
         grouped = "+".join(["(" + "+".join(["1"] * 30) + ")"] * 30)
         assert await read(sql, f"SELECT {grouped} FROM t") == [(900,)]
-        for text in (f"SELECT {'+'.join(['n'] * 900)} FROM t", f"FROM {'(FROM ' * 900}t{')' * 900}"):
+        assert await read(sql, f"SELECT count(*) FROM {'(FROM ' * 900}t{')' * 900}") == [(1,)]
+        for text in (f"SELECT {'+'.join(['n'] * 995)} FROM t", f"FROM {'(FROM ' * 1500}t{')' * 1500}"):
             for run in (sql.query, sql.plan, lambda text, _, user: sql.analyze(text, user, None)):
-                with pytest.raises(InvalidQueryError, match="deeply"):
+                with pytest.raises(InvalidQueryError, match=r"deeply|depth limit"):
                     await run(text, (), None)
 
 
 async def test_a_materialized_view_runs_while_users_hold_every_turn(tmp_path):
     async with view_node(tmp_path) as one, AsyncExitStack() as turns:
         await one.define("SELECT _ts, n * 2 AS n FROM t")
-        with pytest.raises(InvalidQueryError, match="deeply"):
-            await one.define(f"SELECT _ts, {'+'.join(['n'] * 900)} AS n FROM t", "deep")
+        with pytest.raises(InvalidQueryError, match=r"deeply|depth limit"):
+            await one.define(f"SELECT _ts, {'+'.join(['n'] * 995)} AS n FROM t", "deep")
         await one.write((1, 21))
         await one.close_before(10)
         for user in range(2 * one.sql._context.turns.places.limit + 2):

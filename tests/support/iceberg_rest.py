@@ -36,6 +36,7 @@ def rest_catalog(folder: Path) -> Iterator[RestCatalogServer]:
         finally:
             server.shutdown()
             thread.join()
+            server.tables.close()
 
 
 class _Handler(BaseHTTPRequestHandler):

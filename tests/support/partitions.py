@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from itertools import cycle
 from typing import Any
 
+from oscompat.futures import wait_shielded
 from sharding.api.partitions import AppendResult, CheckedBatch, FetchResult, PartitionApi, TxnMembership
 from sharding.errors import NotLeaderError, OffsetNotAvailableError
 from store.model.events import Record
@@ -36,7 +37,7 @@ async def append(partition: PartitionApi, rows: Sequence[Record], *, now_ms: int
     """Append a batch and return the result, or raise the partition's error. `options` go to `append_later`."""
     done: asyncio.Future[AppendResult | Exception] = asyncio.get_running_loop().create_future()
     append_later(partition, rows, done.set_result, now_ms=now_ms, **options)
-    result = await asyncio.shield(done)
+    result = await wait_shielded(done)
     if isinstance(result, Exception):
         raise result
     return result
@@ -53,7 +54,7 @@ async def append_with_retry(
             break
         except NotLeaderError:
             await asyncio.sleep(0.001)
-    result = await asyncio.shield(done)
+    result = await wait_shielded(done)
     assert isinstance(result, AppendResult), result
     return result
 

@@ -19,6 +19,8 @@ from unittest.mock import patch
 import anyio
 from greenlet import getcurrent, greenlet
 
+from oscompat.futures import wait_shielded
+
 T = TypeVar("T")
 START_S = 0.0002
 WAIT_POLL_S = 0.05
@@ -114,7 +116,7 @@ def simulated_worker_threads(draw: Callable[[], float]) -> Iterator[None]:
             task = asyncio.get_running_loop().create_task(thread.finish(outcome))
             task.add_done_callback(lambda _: task.cancelled() or task.exception())
             with anyio.CancelScope(shield=not abandon_on_cancel):
-                return await asyncio.shield(task)
+                return await wait_shielded(task)
 
     def run_coroutine_threadsafe(work: Coroutine[object, object, T], loop: asyncio.AbstractEventLoop) -> Future[T]:
         return _LoopFuture(loop.create_task(work))

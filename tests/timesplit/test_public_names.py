@@ -29,7 +29,7 @@ def test_every_exported_name_is_listed_and_described(package: ModuleType) -> Non
 def test_help_of_open_shows_its_name_and_how_it_is_called(capsys: pytest.CaptureFixture[str]) -> None:
     help(timesplit.open)
     shown = capsys.readouterr().out
-    assert "\nopen(path: str | pathlib.Path, *, settings:" in shown
+    assert "\nopen(path: str | Path, *, settings:" in shown
     assert 'with timesplit.open("./data") as database:' in shown
 
 

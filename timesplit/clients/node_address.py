@@ -22,10 +22,8 @@ class NodeTarget:
     command_config: Path | None = None
     ca_file: Path | None = None
     password: str | None = field(default=None, repr=False)
-
-    def with_password(self) -> "NodeTarget":
-        """Return a target whose password has been read, so that several clients can use it."""
-        return self if self.user is None else replace(self, password=self._get_password(self.user))
+    # A file or a prompt gives the password only once, but a command may create several clients.
+    _passwords: dict[str, str] = field(default_factory=dict[str, str], repr=False, compare=False)
 
     def load_credentials(self) -> Credentials:
         """Build the credentials, and prompt for the password if it is in no file or environment variable.
@@ -48,6 +46,11 @@ class NodeTarget:
     def _get_password(self, user: str) -> str:
         if self.password is not None:
             return self.password
+        if user not in self._passwords:
+            self._passwords[user] = self._read_password(user)
+        return self._passwords[user]
+
+    def _read_password(self, user: str) -> str:
         if self.password_file is not None:
             return read_password(self.password_file, "--password-file")
         return os.environ.get(PASSWORD_VARIABLE) or cast(

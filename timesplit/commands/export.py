@@ -118,8 +118,7 @@ def iceberg(  # noqa: PLR0913 - one parameter per option
             f"Cannot export {topic}: a topic without a schema or views has no Parquet files by default. Seal it once"
             f" with `timesplit splits {topic} --seal`, or set runs.enabled=true."
         )
-    with translate_catalog_errors(catalog):
-        iceberg_catalog = open_catalog(catalog, warehouse)
+    with translate_catalog_errors(catalog), open_catalog(catalog, warehouse) as iceberg_catalog:
         found = retry_if_runs_change(read_stream, lambda stream: export(iceberg_catalog, name, stream))
     for warning in found.warnings:
         click.echo(f"timesplit: {warning}", err=True)

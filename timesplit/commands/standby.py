@@ -43,7 +43,6 @@ _primary_options = options(
 
 def _connect(primary: str, primary_config: Path | None, standby: NodeTarget) -> tuple[Site, Site]:
     """Connect to both clusters, with the same login unless the primary has its own file."""
-    standby = standby.with_password()
     if primary_config is None:
         source = replace(standby, url=primary)
         login = "If the primary needs another login than the standby, give it in --primary-command-config."

@@ -17,7 +17,7 @@ from .data_warnings import show_warnings
 from .second_copies import SecondCopy
 from .tables import format_text, show_fields, show_properties
 from .time_options import format_timestamp
-from .topic_retention import format_retention, has_history
+from .topic_retention import format_retention, has_history, show_retention
 
 LISTED_NAMES_MAX: Final = 12
 """The number of attributes or partitions that the summary names."""
@@ -68,8 +68,12 @@ def show_all(description: Row, second_copy: SecondCopy | None) -> None:
 
 def show_script_table(description: Row, second_copy: SecondCopy | None) -> None:
     """Print the table that goes into a pipe. Scripts read it, so its rows and their order must not change."""
-    in_full = ("configs", "declarations", "reason", "record retention", "history retention")
-    show_properties(_collect_properties(description, second_copy), in_full)
+    retention = cast("Row", description.get("retention", {}))
+    limits = format_retention(retention, is_stream=False)
+    show_properties(_collect_properties(description, second_copy) | limits, ("configs", "declarations", "reason"))
+    # The exceptions to a stream's limits would change the table's values, so they go to standard error.
+    if format_retention(retention, is_stream=has_history(description)) != limits:
+        show_retention(description)
 
 
 def show_notices(description: Row, second_copy: SecondCopy | None) -> None:
@@ -150,7 +154,7 @@ def _name_copy(topic: Row) -> str:
 def _name_ordinary_kind(description: Row) -> str:
     configs = cast("Mapping[str, str] | None", description["configs"])
     if configs is None:
-        return "topic"
+        return "stream" if has_history(description) else "topic"
     if is_compacted(configs):
         return "compacted topic"
     return "stream" if has_events(configs) else "topic"

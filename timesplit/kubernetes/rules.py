@@ -101,7 +101,9 @@ def choose_step(
     stopped = [pod for pod in outdated if not pod.is_running]
     # A pod that only restarts must keep a template that works, instead of getting one that may not.
     has_unready_new_pod = any(pod.revision == state.revision and not pod.is_ready for pod in pods)
-    is_template_suspect = has_unready_new_pod and any(pod.is_ready for pod in outdated)
+    # A template that a quota or a policy rejects leaves its pod missing.
+    has_missing_pod = len(pods) < state.replicas
+    is_template_suspect = (has_unready_new_pod or has_missing_pod) and any(pod.is_ready for pod in outdated)
     if stopped and not is_template_suspect:
         return Replace(stopped[0])
     # The anti-affinity or the resources of an outdated pod can keep the scheduler from placing the new ones.
@@ -130,7 +132,7 @@ def choose_step(
 def _find_pod_fault(state: StatefulSet, node_id: int, health: Mapping[int, Sequence[HealthReason]]) -> str:
     pod = state.pods.get(node_id)
     if pod is None:
-        return f"Pod {state.name}-{node_id} does not exist yet."
+        return f"Pod {state.name}-{node_id} does not exist yet. `kubectl describe statefulset {state.name}` shows why."
     if pod.is_terminating:
         return f"Pod {pod.name} is stopping."
     if not pod.is_ready:

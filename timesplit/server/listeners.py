@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import anyio.to_thread
 
 from gateway.http.listen_socket import get_socket_address, listen, resolve_listen_host
+from oscompat.futures import wait_shielded
 from raft.tasks import start_awaited, start_task
 from store.extras import describe_extra
 
@@ -188,7 +189,7 @@ class Listeners:
 
     async def wait_until_serving(self) -> None:
         assert self._startup_task is not None, "the listeners are not open"
-        await asyncio.shield(self._startup_task)
+        await wait_shielded(self._startup_task)
 
     async def redirect_clients(self) -> None:
         """After a handover, keep serving until the connected Kafka clients have had time to find the new leaders.

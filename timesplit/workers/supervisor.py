@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from gateway.http.listen_socket import listen
+from oscompat.futures import wait_shielded
 from raft.storage.data_directory import NODE_NAME
 from raft.storage.directory_swap import is_swap_unfinished
 from raft.tasks import on_critical_failure, start_awaited, start_critical, start_service, start_task
@@ -178,7 +179,7 @@ class NodeProcess:
         self._is_started.clear()
         handoff = msgspec.structs.replace(self._handoff, do_others_serve=do_others_serve)
         self._process_task = start_awaited(f"process of node {self.node_id}", self._run_process(handoff))
-        return await asyncio.shield(self._process_task)
+        return await wait_shielded(self._process_task)
 
     async def _run_process(self, handoff: WorkerHandoff) -> int:
         try:

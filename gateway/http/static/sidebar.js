@@ -13,7 +13,7 @@ const COMPACT_COUNT_MIN = 1e7, ITEMS_SHOWN_MAX = 500, SEARCHED_ITEMS_MIN = 12;
 // A partition has no offsets if none of its replicas responds.
 export const countRecords = (topic) => topic.offsets.reduce((sum, ends) => sum + (ends ? ends[1] - ends[0] : 0), 0);
 /** Counts are derived from offsets, so they are upper bounds. */
-export const COUNT_NOTE = "The count includes transaction markers, aborted records, and records removed by compaction or erasure.";
+export const COUNT_NOTE = "The count includes transaction markers, aborted records, dropped duplicates, and records removed by compaction or erasure.";
 export const formatCount = (count) => `${count > 0 ? "up to " : ""}${pluralize(count, "record")}`;
 export const hasAllOffsets = (topic) => !topic.offsets.includes(null);
 

@@ -70,11 +70,14 @@ async function fetchSizes(nodes) {
   return { byTopicId, missingIds: nodes.map((node) => node.node_id).filter((id) => !reports.has(id)) };
 }
 
+/** Return whether a group only records how far a load or a copy has written. */
+const isJournal = ({ group }) => /^timesplit-(load|copy)-/.test(group);
+
 /** Return the group with the highest lag in each topic or in one of its views. An unknown lag counts as the highest. */
 async function fetchReaders() {
   const { groups, is_partial: isPartial } = await callApi("/groups"), byTopic = new Map();
-  // The offsets that a cep app commits always lag, and say nothing about its progress.
-  const consumers = groups.map((group) => withApp(group, [])).filter((group) => !group.isApp && !group.isAppOutput);
+  // The offsets that a cep app commits always lag, and say nothing about its progress. Neither do those of a journal.
+  const consumers = groups.map((group) => withApp(group, [])).filter((group) => !group.isApp && !group.isAppOutput && !isJournal(group));
   for (const { group, topics } of consumers) {
     for (const read of topics) {
       const topicName = toBaseName(read.topic), worst = byTopic.get(topicName);

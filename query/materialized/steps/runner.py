@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Final
 from uuid import UUID
 
+from oscompat.futures import wait_shielded
 from oscompat.pinned_paths import format_cause, get_logger
 from raft.errors import RaftError
 from raft.tasks import start_task
@@ -127,7 +128,7 @@ class ViewRunner:
         """Replace the definition in a task of its own, because the first commit of that cancels this runner."""
         context = self._context
         work = follow_widening(context.node, context.sql, self._name, context.definition)
-        return await asyncio.shield(context.tasks.add(start_task("widen materialized view", work)))
+        return await wait_shielded(context.tasks.add(start_task("widen materialized view", work)))
 
     async def _wait_for_source(self, source: StreamApi, step: Step, seen: object) -> None:
         """Wait until a step may have work, without the snapshot that would make the source index its new events.

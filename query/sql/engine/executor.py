@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 import anyio
 from msgspec.structs import replace
 
+from oscompat.futures import wait_shielded
 from raft.tasks import start_awaited
 from sharding.api.admission import get_ticket
 from sharding.api.streams import StreamSnapshot
@@ -149,7 +150,7 @@ class StatementExecutor:
         """Run a step in a thread. On cancellation, interrupt DuckDB and wait until the thread has finished."""
         task = start_awaited("SQL statement", self.ticket.run_in_thread(self._translate_errors(step)))
         try:
-            return await asyncio.shield(task)
+            return await wait_shielded(task)
         except (DamagedRunError, DamagedPackError) as error:
             for specific in [one.report_damage(error) for one in self._snapshots]:
                 if specific is not None:

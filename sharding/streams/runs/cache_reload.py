@@ -7,7 +7,7 @@ that needs it, which also reports any damage.
 import asyncio
 import logging
 from bisect import bisect_left
-from collections.abc import Awaitable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -15,6 +15,7 @@ from typing import Final
 import anyio.to_thread
 import msgspec
 
+from oscompat.futures import wait_shielded
 from raft.tasks import TaskSet, start_task
 from store.errors import StoreError
 from store.runs.columns import DecodedCache
@@ -52,7 +53,7 @@ class CacheReload:
         self._tasks = TaskSet()
         self._has_ended = False
 
-    def start(self, imports: Awaitable[object] | None = None) -> None:
+    def start(self, imports: asyncio.Future[object] | None = None) -> None:
         """Reload the columns once `imports` has loaded the modules that read runs."""
         self._tasks.add(start_task("reload the column cache", self._reload(imports)))
 
@@ -80,9 +81,9 @@ class CacheReload:
             if run_id in places
         ]
 
-    async def _reload(self, imports: Awaitable[object] | None) -> None:
+    async def _reload(self, imports: asyncio.Future[object] | None) -> None:
         if imports is not None:
-            await asyncio.shield(imports)
+            await wait_shielded(imports)
         columns = await anyio.to_thread.run_sync(_read_columns, self._path)
         loop = asyncio.get_running_loop()
         started_s = loop.time()

@@ -63,6 +63,12 @@ def test_the_manual_opens_with_its_contents():
     assert get("/manual/").headers["location"] == "/manual/docs/index.md"
 
 
+def test_only_a_diagram_may_have_inline_styles():
+    diagram, page = (get(f"/manual/docs/{name}") for name in ("images/splits.svg", "index.md"))
+    assert diagram.headers["content-security-policy"].startswith("default-src 'none'; style-src 'unsafe-inline';")
+    assert "unsafe-inline" not in page.headers["content-security-policy"]
+
+
 async def test_the_manual_needs_no_login():
     client = (await make_secured_api()).client()
     assert (await client.get(f"{API}/topics")).status == 401

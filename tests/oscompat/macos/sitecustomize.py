@@ -45,7 +45,7 @@ def proc_pid_rusage(pid, flavor, usage):
 
 
 def find_macos_symbol(library, name):
-    if name in {"prctl", "malloc_trim"}:
+    if name in {"prctl", "malloc_trim", "preadv64v2"}:
         raise AttributeError(f"dlsym(RTLD_DEFAULT, {name}): symbol not found")
     return proc_pid_rusage if name == "proc_pid_rusage" else find_symbol(library, name)
 
@@ -55,7 +55,7 @@ def hide_linux_files(event, arguments):
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), arguments[0])
 
 
-for missing in ("fdatasync", "posix_fallocate", "posix_fadvise", "RWF_NOWAIT", "sched_getaffinity", "eventfd", "pipe2"):
+for missing in ("fdatasync", "posix_fallocate", "posix_fadvise", "sched_getaffinity", "eventfd", "pipe2"):
     delattr(os, missing)
 fcntl.F_FULLFSYNC, fcntl.fcntl, os.fsync = 51, control_file, reject_fsync
 ctypes.CDLL.__getitem__ = find_macos_symbol

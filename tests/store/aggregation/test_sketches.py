@@ -38,6 +38,14 @@ def test_quantiles_are_within_the_documented_error_in_bounded_memory(detail, err
     assert sketch.size < 3.2 * detail
 
 
+@pytest.mark.parametrize("size", [20, 100, 250, 300])
+def test_the_errors_of_equal_batches_do_not_add_up(size):
+    batch = np.random.default_rng(size).normal(size=size)
+    sketch = summarize(QuantileSketch, DETAIL_MIN, [batch] * 1_000)
+    for rank in np.linspace(0.01, 0.99, 99):
+        assert (batch < sketch.at(rank)).mean() - 0.01 < rank < (batch <= sketch.at(rank)).mean() + 0.01
+
+
 def test_quantiles_survive_encoding_merging_and_coarsening():
     rng = np.random.default_rng(1)
     parts = [rng.normal(loc=number, size=size) for number, size in enumerate((50_000, 300, 9_000, 120_000))]

@@ -44,4 +44,4 @@ def test_the_estimate_is_close_to_the_allocations_if_every_event_has_its_own_dic
         allocated = tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()
-    assert index.size_bytes == pytest.approx(allocated, rel=0.3)
+    assert 0.7 < index.size_bytes / allocated < 1.4

@@ -78,6 +78,17 @@ def test_every_command_works_for_an_authorized_user(run: Run, tmp_path: Path, mo
     assert run("topics", "delete", "again").code == 0
 
 
+def test_commands_that_use_several_clients_read_the_password_file_once(run, tmp_path, monkeypatch):
+    assert run("topics", "create", "sensors", "--schema", '{"n": "long"}').code == 0
+    monkeypatch.setenv("TIMESPLIT_NEW_PASSWORD", "of viewer")
+    assert run("users", "add", "viewer").code == 0
+    assert run("acls", "add", "--allow", "viewer", "--operation", "All", "--cluster", "--topic", "sensors").code == 0
+    (tmp_path / "word").write_text("of viewer\n")
+    for command in ("topics", "describe", "sensors"), ("cluster", "disk"):
+        done = run(*command, "--user", "viewer", "--password-file", str(tmp_path / "word"))
+        assert done.code == 0, done.err
+
+
 def test_backup_and_restore_work_with_exactly_the_documented_acls(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -136,7 +136,7 @@ def test_a_bound_is_neither_misread_nor_rounded_down(database):
     create(database, "bounds")
     starts = ("20260102", "2027", "2026-01-02+09:00", "2026-01-02 08.30", "2026-01-02_08-15", "1767101012000.0")
     for start, end in (*((start, "now") for start in starts), ("2026-01-02", (BEGIN_MS + 48 * HOUR_MS) * 10**6)):
-        with pytest.raises(InvalidArgumentError, match="Write a date"):
+        with pytest.raises(InvalidArgumentError, match=r"Write a date|is not a valid time"):
             database.delete("bounds", start, end)
     assert database.delete("bounds", 0, BEGIN_MS + HOUR_MS, dry_run=True).count == 1
     repeated_hour = datetime(2025, 10, 26, 2, tzinfo=ZoneInfo("Europe/Berlin"))

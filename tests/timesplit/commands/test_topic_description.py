@@ -91,6 +91,15 @@ def test_the_summary_says_what_is_unknown_or_left_out(node, monkeypatch):
     assert "DescribeConfigs" in fields["settings"][0]
     assert fields["attributes"][-1].endswith("and 18 more")
     assert fields["late events"] == ["1,200"]
+    assert fields["kind"] == ["stream"]
+
+
+def test_a_pipe_gets_only_the_limits_of_a_stream_that_keeps_its_newest_split(node, monkeypatch):
+    week = {"age_ms": 7 * 86_400_000, "size_bytes": -1}
+    change_descriptions(monkeypatch, {"retention": {"records": week, "history": week, "keeps_newest_split": True}})
+    done = run(node, "topics", "describe", "trades")
+    assert re.findall(r"(?m)^\w+ retention +(.*?) *$", done.out) == ["kept 7 days", "kept 7 days"]
+    assert ("newest split" in done.out, "newest split" in done.err) == (False, True)
 
 
 def test_the_summary_says_what_the_watermark_waits_for(node):

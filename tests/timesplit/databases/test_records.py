@@ -60,7 +60,7 @@ def test_values_of_every_library_become_json(value: object, text: str) -> None:
     ("value", "text"),
     [
         ([np.datetime64("NaT", unit) for unit in ("D", "s", "ns")], "[null,null,null]"),
-        (np.datetime64("NaT"), "null"),
+        (np.datetime64("NaT", "ns"), "null"),
         (np.datetime64("2026-01-05T09:30:00.000000123"), '"2026-01-05T09:30:00.000000123Z"'),
         (np.datetime64(-1, "ns"), '"1969-12-31T23:59:59.999999999Z"'),
         (np.datetime64("2026-01-05T09:30", "ns"), f'"{AT_TEXT}"'),

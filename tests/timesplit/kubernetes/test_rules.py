@@ -96,6 +96,11 @@ def test_a_restarting_pod_does_not_get_a_template_that_has_failed_in_another() -
     assert isinstance(choose_step(make_state(STOPPED, READY, NEW | STOPPED), HEALTHY), Wait)
 
 
+def test_a_restarting_pod_does_not_get_a_template_that_kubernetes_may_have_rejected() -> None:
+    step = choose_step(replace(make_state(READY, STOPPED), replicas=3), HEALTHY)
+    assert "kubectl describe statefulset events" in step.reason
+
+
 @pytest.mark.parametrize("change", [{"revision": ""}, {"available_count": 2}, {"replicas": 4}])
 def test_a_rollout_waits_for_the_controller_for_min_ready_seconds_and_for_missing_pods(change) -> None:
     assert isinstance(choose_step(replace(make_state(READY, READY, READY), **change), HEALTHY), Wait)

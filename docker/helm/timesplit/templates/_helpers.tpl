@@ -78,6 +78,8 @@ A hook's Job. It takes the chart's `root`, the Job's `name`, its `events`, the p
 {{- define "timesplit.hook" -}}
 {{- $hooks := .root.Values.hooks | default dict }}
 {{- $resources := dict "requests" (dict "cpu" "100m" "memory" "256Mi") "limits" (dict "memory" "256Mi") }}
+{{- $resources = mergeOverwrite $resources ($hooks.resources | default dict) }}
+{{- include "timesplit.checkMemory" (dict "name" "hooks.resources" "resources" $resources) }}
 {{- /* The checksum makes `kubectl apply` fail if the Job of an earlier change still exists, instead of skipping the Job. */}}
 {{- $checksum := include (print .root.Template.BasePath "/statefulset.yaml") .root | sha256sum }}
 {{- $annotations := merge (dict "timesplit/checksum" $checksum) ($hooks.podAnnotations | default dict) -}}
@@ -113,6 +115,22 @@ spec:
           workingDir: / # only the image's own user may enter its working directory
           command: [python3, -m, timesplit.kubernetes, {{ .name }}, {{ .root.Release.Name }}]
           args: {{ toJson .options }}
-          resources: {{- mergeOverwrite $resources ($hooks.resources | default dict) | toYaml | nindent 12 }}
+          resources: {{- toYaml $resources | nindent 12 }}
           {{- include "timesplit.containerSecurity" .root | nindent 10 }}
+{{- end }}
+
+{{/* The number of bytes in a quantity such as 512Mi or 1.5G. */}}
+{{- define "timesplit.bytes" -}}
+{{- $factors := dict "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $suffix := regexFind "[kKMGT]i?$" (toString .) }}
+{{- mulf (trimSuffix $suffix (toString .)) (get $factors $suffix | default 1) }}
+{{- end }}
+
+{{/* Values are merged over the defaults, so a raised request would otherwise keep the default's lower limit. */}}
+{{- define "timesplit.checkMemory" -}}
+{{- $request := dig "requests" "memory" "" (.resources | default dict) }}
+{{- $limit := dig "limits" "memory" "" (.resources | default dict) }}
+{{- if and $request $limit (gt (include "timesplit.bytes" $request | float64) (include "timesplit.bytes" $limit | float64)) }}
+  {{- fail (printf "%s.requests.memory is %v, which is above the limit of %v. Raise %s.limits.memory too." .name $request $limit .name) }}
+{{- end }}
 {{- end }}

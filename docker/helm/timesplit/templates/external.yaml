@@ -12,6 +12,10 @@ metadata:
   {{- end }}
 spec:
   type: {{ $.Values.external.type }}
+  {{- if and (eq $.Values.external.type "LoadBalancer") ($.Values.networkPolicy | default dict).externalFrom }}
+  # The default would replace each client's address, which the network policy needs, with that of a machine.
+  externalTrafficPolicy: Local
+  {{- end }}
   # A node can lead partitions before it is ready, and redirects its clients while it stops.
   publishNotReadyAddresses: true
   selector: { statefulset.kubernetes.io/pod-name: {{ $pod }} }

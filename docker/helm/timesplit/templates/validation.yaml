@@ -12,6 +12,9 @@
   {{- end }}
 {{- end }}
 
+{{- include "timesplit.checkMemory" (dict "name" "resources" "resources" .Values.resources) }}
+{{- include "timesplit.checkMemory" (dict "name" "backup.resources" "resources" .Values.backup.resources) }}
+
 {{- if hasKey (.Values.podLabels | default dict) "app" }}
   {{- fail "The chart selects its pods by the label app. Remove podLabels.app, or use another name." }}
 {{- end }}
