@@ -57,6 +57,7 @@ def hide_linux_files(event, arguments):
 
 for missing in ("fdatasync", "posix_fallocate", "posix_fadvise", "sched_getaffinity", "eventfd", "pipe2"):
     delattr(os, missing)
+os.process_cpu_count = os.cpu_count
 fcntl.F_FULLFSYNC, fcntl.fcntl, os.fsync = 51, control_file, reject_fsync
 ctypes.CDLL.__getitem__ = find_macos_symbol
 # Linux calls this processor aarch64, so no system call numbers for AIO are known under this name.
