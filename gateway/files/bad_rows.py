@@ -230,7 +230,7 @@ def _find_magnitude(name: str, sample: Iterable[Cells]) -> tuple[float, float]:
 
 def _to_numbers(cells: pa.Array) -> pa.Array:
     texts = cells.cast(pa.string())
-    return pc.coalesce(POINT.read(texts), COMMA.read(texts)).cast(pa.float64())
+    return cast("pa.Array", pc.coalesce(POINT.read(texts), COMMA.read(texts)).cast(pa.float64()))
 
 
 def _are_times(column: FileColumn, may_be_times: _CellTest, cells: pa.Array) -> pa.Array:

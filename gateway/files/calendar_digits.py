@@ -49,7 +49,8 @@ class DigitSurvey:
         is_candidate &= numbers > self._now_s + 86_400
         integers = numbers[is_candidate].astype(np.int64)
         for width in WIDTHS:
-            if len(candidates := integers[(integers >= 10 ** (width - 1)) & (integers < 10**width)]):
+            least: int = 10 ** (width - 1)
+            if len(candidates := integers[(integers >= least) & (integers < 10 * least)]):
                 is_valid = parse_digits(candidates, width)[1]
                 if width == _FULL_WIDTH:
                     # A double can round second 59.999 up to 60.

@@ -612,7 +612,8 @@ class TextColumn:
         return _are_long(self._parse(form, cells))
 
     def _fits(self, form: ValueFormat, cells: pa.Array) -> pa.Array:
-        return pc.or_(self._parse(form, cells).is_valid(), pc.is_in(pc.utf8_lower(cells), value_set=NULL_STRINGS))
+        is_null_word = pc.is_in(pc.utf8_lower(cells), value_set=NULL_STRINGS)
+        return cast("pa.Array", pc.or_(self._parse(form, cells).is_valid(), is_null_word))
 
     def values(self, cells: pa.Array) -> Sequence[object]:
         if self._number_form is not None:

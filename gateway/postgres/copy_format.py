@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Final, cast
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -92,7 +92,8 @@ class CopyFormat:
         special += r"|^\\\.$" if len(self._names) == 1 else ""  # Such a line would end the data.
         is_quoted = is_forced or pc.or_(pc.match_substring_regex(cells, special), pc.equal(cells, self._null.encode()))
         escaped = _escape(cells, self._escape, {one: one for one in (self._escape, self._quote)})
-        return pc.if_else(is_quoted, concatenate(self._quote.encode(), escaped, self._quote.encode()), cells)
+        quoted = concatenate(self._quote.encode(), escaped, self._quote.encode())
+        return cast("Cells", pc.if_else(is_quoted, quoted, cells))
 
 
 def _escape(cells: Cells, escape: str, letters: Mapping[str, str]) -> Cells:

@@ -80,7 +80,9 @@ def _sum_log_bytes(shards: Sequence[Shard], edges: NDArray[np.int64]) -> NDArray
                 continue
             lengths, least, greatest = rows[:, 2], rows[:, 5], rows[:, 6]
             # Transaction markers have no event time.
-            is_in_span = (least != TIMESTAMP_MS_MAX) & (greatest >= edges[0]) & (greatest < edges[-1])
+            is_in_span: NDArray[np.bool_] = (
+                (least != TIMESTAMP_MS_MAX) & (greatest >= edges[0]) & (greatest < edges[-1])
+            )
             windows = np.searchsorted(edges, greatest[is_in_span], side="right") - 1
             total += np.bincount(windows, weights=lengths[is_in_span], minlength=len(total))
     return total

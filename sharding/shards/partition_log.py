@@ -286,7 +286,7 @@ def extract_records(decoded: RecordPositions, rows: Int64Array) -> RecordTable[H
         return RecordTable()
     if len(rows) == 1:
         return _extract_record(decoded, rows.item())
-    first = int(decoded.record_ends[rows[0] - 1]) if rows[0] else 0
+    first = int(decoded.record_ends[int(rows[0]) - 1]) if rows[0] else 0
     ends = decoded.record_ends[rows]
     end = int(ends[-1])
     is_gapless = int(rows[-1]) - int(rows[0]) == len(rows) - 1

@@ -11,7 +11,7 @@ layouts:
 """
 
 from enum import IntEnum
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -61,7 +61,7 @@ def to_words(values: NDArray[np.generic]) -> Int64Array:
     return values.view(np.int64) if values.dtype == np.float64 else values.astype(np.int64, copy=False)
 
 
-def to_ranks(accumulator: Accumulator, values: NDArray[np.generic]) -> Int64Array:
+def to_ranks(accumulator: Accumulator, values: NDArray[Any]) -> Int64Array:
     """Convert int64 or float64 values to the states of MIN or MAX."""
     words = to_words(values)
     if values.dtype == np.float64:

@@ -10,7 +10,7 @@ from typing import Final
 
 import numpy as np
 
-from ..model.blocks import Block, Int64Array
+from ..model.blocks import Block, BoolArray, Int64Array
 from ..model.segment_sums import Rows
 from .accumulators import REFERENCE, TIMESTAMP, Accumulator
 
@@ -54,7 +54,7 @@ class EventReferences:
     def merge(self, accumulator: Accumulator, state: Int64Array, groups: Int64Array, edges: Int64Array) -> None:
         """Merge non-empty FIRST or LAST states into the rows of distinct groups."""
         held, offered = state[groups, TIMESTAMP], edges[:, TIMESTAMP]
-        wins = (offered < held if accumulator is Accumulator.FIRST else offered > held) | (
+        wins: BoolArray = (offered < held if accumulator is Accumulator.FIRST else offered > held) | (
             state[groups, REFERENCE] == 0
         )
         state[groups[wins]] = edges[wins]
@@ -63,7 +63,7 @@ class EventReferences:
 
     def break_ties(self, accumulator: Accumulator, state: Int64Array, groups: Int64Array, edges: Int64Array) -> None:
         """Let edges compete by partition and offset with the state of their group, if the timestamps are equal."""
-        is_tied = edges[:, TIMESTAMP] == state[groups, TIMESTAMP]
+        is_tied: BoolArray = edges[:, TIMESTAMP] == state[groups, TIMESTAMP]
         if not is_tied.any():
             return
         groups = groups[is_tied]

@@ -200,7 +200,7 @@ def group_by_frame(data: Spans, headers: Spans | None, rows: Int64Array) -> dict
         return groups | {Frame(int(ids[0])): rows}
     order = ids.argsort(kind="stable")
     parts = np.split(order, np.flatnonzero(np.diff(ids[order])) + 1)
-    return groups | {Frame(int(ids[one[0]])): rows[one] for one in sorted(parts, key=lambda one: one[0])}
+    return groups | {Frame(int(ids[int(one[0])])): rows[one] for one in sorted(parts, key=lambda one: one[0])}
 
 
 def find_registry_rows(values: Spans) -> RegistryRows | None:

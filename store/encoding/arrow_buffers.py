@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 
-def from_numpy(values: NDArray[np.generic], is_null: NDArray[np.bool_] | None = None) -> pa.Array:
+def from_numpy(values: NDArray[np.generic], is_null: NDArray[np.bool_] | None = None) -> "pa.Array[Any]":
     """Return an Arrow array that shares the numbers if they are contiguous."""
     import pyarrow as pa
 

@@ -217,7 +217,7 @@ class _SliceReader:
         is_first = batches.column("position") == spans.starts[sources]
         misplaced = np.flatnonzero(is_first & (base_offsets != rows[sources, BASE_OFFSET]))
         if len(misplaced):
-            row = rows[sources[misplaced[0]]]
+            row = rows[int(sources[int(misplaced[0])])]
             raise MergeError(
                 f"The batch at {self._describe(row)} has base offset {base_offsets[misplaced[0]]} instead of"
                 f" {row[BASE_OFFSET]}."

@@ -21,7 +21,7 @@ from crc32c import crc32c
 from ..encoding.int_columns import pack_columns, unpack_columns
 from ..errors import BatchError, DamagedPackError, DamagedRunError, PackError
 from ..limits.open_files import CachedFile
-from ..model.blocks import Int64Array
+from ..model.blocks import BoolArray, Int64Array
 from ..model.byte_spans import Spans
 from ..packs.format import DEFAULT_LEVEL, verify_frame
 from ..packs.reader import PackFile
@@ -194,8 +194,8 @@ def _find_damaged(rows: Int64Array, spans: Spans) -> Int64Array:
     """Return the base offsets of the batches that `_is_intact` would reject."""
     batches = list_batches(spans)
     sources = batches.column("span")
-    has_length = batches.column("length_bytes") == rows[sources, LENGTH]
-    has_offset = batches.column("base_offset") == rows[sources, BASE_OFFSET]
+    has_length: BoolArray = batches.column("length_bytes") == rows[sources, LENGTH]
+    has_offset: BoolArray = batches.column("base_offset") == rows[sources, BASE_OFFSET]
     return np.delete(rows[:, BASE_OFFSET], sources[has_length & has_offset])
 
 

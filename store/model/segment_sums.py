@@ -1,6 +1,6 @@
 """Sums, minimums and maximums over segments of a numeric column, the basis of block and group aggregates."""
 
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -11,7 +11,7 @@ LOW_BITS: Final = 32
 LOW_MASK: Final = (1 << LOW_BITS) - 1
 
 Rows = NDArray[np.intp]
-Numbers = NDArray[np.generic]
+Numbers = NDArray[Any]
 # A row of DOUBLES or LONGS as Python numbers.
 Sums = tuple[float, float, float, float, float]
 

@@ -7,7 +7,7 @@ and dot product"). First and last follow event order: (timestamp, partition, off
 
 import math
 from collections.abc import Container, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 import numpy as np
@@ -204,7 +204,7 @@ def two_sum(left: float, right: float) -> tuple[float, float]:
 Sums = tuple[int | float, float, float, Value | None, Value | None]
 
 
-def _sums(values: NDArray[np.generic], dictionary: Sequence[str] | None) -> Sums:
+def _sums(values: NDArray[Any], dictionary: Sequence[str] | None) -> Sums:
     """Return (sum, error, sum of squares, min, max) of a non-empty array of non-null values."""
     if dictionary is not None:
         used = [dictionary[int(code)] for code in np.unique(values)]

@@ -138,7 +138,8 @@ def _find_last_places(places: Rows, positions: _Indexes, slots: _Indexes, slot_c
     is_last = (highest[cells] == offsets) & (slots < slot_count)
 
     found: list[dict[int, Place]] = [{} for _ in range(slot_count)]
-    for slot, position in zip(slots[is_last].tolist(), positions[is_last].tolist(), strict=True):
+    last_positions: list[int] = positions[is_last].tolist()
+    for slot, position in zip(slots[is_last].tolist(), last_positions, strict=True):
         time_ms, partition, offset = places[position].item()
         found[slot][partition] = Place(time_ms, offset, partition)
     return found

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..encoding.arrow_buffers import find_nulls, from_numpy, make_validity, to_numpy
 from ..model.blocks import BoolArray, Column
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 
-def to_arrow_array(column: Column) -> pa.Array:
+def to_arrow_array(column: Column) -> "pa.Array[Any]":
     """Convert a column to an Arrow array, which shares its numbers. A dictionary is expanded to plain strings."""
     import pyarrow as pa
 

@@ -93,7 +93,7 @@ def compute_fingerprints(column: Column) -> Fingerprints:
         return np.zeros(len(codes), np.uint32)
     # A dictionary may be shared with other blocks, and so be much larger than the column.
     used, positions = np.unique(codes.clip(0, len(strings) - 1), return_inverse=True)
-    return _hash_bytes([str_to_key(strings[code]) for code in cast("list[int]", used.tolist())])[positions]
+    return _hash_bytes([str_to_key(strings[code]) for code in used.tolist()])[positions]
 
 
 class ProbeScan(KeyScan):

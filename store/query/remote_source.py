@@ -75,7 +75,7 @@ class RemoteSource(ABC):
         """Yield columns of the events at these places. A `span` that contains them shortens the search."""
         alternatives = [
             [Condition("_partition", "=", one), Condition("_offset", "in", tuple(offsets[partitions == one].tolist()))]
-            for one in cast("list[int]", np.unique(partitions).tolist())
+            for one in np.unique(partitions).tolist()
         ]
         return self.read_events(EventsQuery(span=span, columns=names, conditions=[AnyOf(alternatives)]))
 

@@ -27,7 +27,8 @@ def mark_borrowed(
     payload = positions.payload
     parts: list[bytes | memoryview] = []
     copied_end = 0
-    for row in rows.tolist():
+    row_numbers: list[int] = rows.tolist()
+    for row in row_numbers:
         start = int(positions.record_ends[row - 1]) if row else 0
         headers_start, end = int(positions.headers_starts[row]), int(positions.record_ends[row])
         _, fields_start = read_varint(payload, start, end)

@@ -27,7 +27,7 @@ on, a series copy (`series_format`) may precede both.
 import base64
 from collections.abc import Container, Mapping, Sequence
 from functools import cache
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 from zlib import crc32
 
 import msgspec
@@ -425,7 +425,7 @@ def mix_numbers(states: NDArray[np.uint64], numbers: NDArray[np.generic]) -> Non
     states ^= states >> np.uint64(31)
 
 
-def _contiguous(array: "pa.Array | pa.ChunkedArray") -> "pa.Array":
+def _contiguous(array: "pa.Array | pa.ChunkedArray") -> "pa.Array[Any]":
     import pyarrow as pa
 
     if not isinstance(array, pa.ChunkedArray):
