@@ -14,7 +14,7 @@ Real clients saturate a small machine, so a C program replays their requests for
 - `inserts`: server CPU per HTTP request of one row.
 - `hold`: one trial of the load of `dashboards` at `--rate` for `--minutes`, with sealing and packing.
 - `limit`: the highest rate that such a trial holds. Short trials with smaller splits and logs search to within 10%,
-  starting at `--rate`. A full trial then runs at 90% of their result, and after each failure at 15% less. With
+  starting at `--rate`. A full trial then runs at their result, and after each failure at 15% less. With
   `--short-seconds 0`, the first full trial runs at `--rate`.
 
 A trial holds its rate if the p99 is at most 250 ms, 90% of the queries run, and neither backlog grows. The backlogs are

@@ -17,8 +17,7 @@ GROWTH_SHARE_MAX, GROWTH_SPLITS_MAX = 0.02, 2
 # A backlog of this share of all records of a trial ends it. It must also exceed this multiple of `log_keep_bytes`,
 # because packing gets a higher priority only when a log is long, and may then still keep up.
 BACKLOG_SHARE_MAX, BACKLOG_LOGS_MAX = 0.15, 6
-# A full trial is harder than a short one, because the dashboards read the last five minutes.
-FIRST_FULL_SHARE, NEXT_FULL_SHARE = 0.9, 0.85
+NEXT_FULL_SHARE = 0.85
 
 
 class Plan(NamedTuple):
@@ -97,12 +96,11 @@ def find_limit(is_held: Callable[[Plan], bool], full: Plan, short_seconds: float
     rate = full.rate
     if short_seconds:
         short = full.shorten(short_seconds)
-        short_limit = find_peak_rate(
+        rate = find_peak_rate(
             lambda tried: is_held(short._replace(rate=tried)), rate, precision=PRECISION, stride=PRECISION
         )
-        if not short_limit:
+        if not rate:
             return 0
-        rate = int(FIRST_FULL_SHARE * short_limit)
     for _ in range(attempt_count):
         if is_held(full._replace(rate=rate)):
             return rate

@@ -32,7 +32,7 @@ def test_a_backlog_grows_by_its_trend_and_not_by_its_bursts(job, missed_share, i
     assert job in failure if is_growing else failure is None
 
 
-@pytest.mark.parametrize(("full_limit", "full_count"), [(40_000, 1), (31_000, 2), (10_000, 3)])
+@pytest.mark.parametrize(("full_limit", "full_count"), [(40_000, 1), (35_000, 2), (10_000, 3)])
 def test_only_a_rate_that_a_full_trial_has_held_is_a_result(full_limit, full_count):
     full_rates = []
 
@@ -44,7 +44,7 @@ def test_only_a_rate_that_a_full_trial_has_held_is_a_result(full_limit, full_cou
 
     rate = find_limit(is_held, FULL, 45, 3)
     assert len(full_rates) == full_count
-    assert 0.8 * 40_000 < full_rates[0] <= 0.9 * 40_000
+    assert 0.9 * 40_000 < full_rates[0] <= 40_000
     assert rate == (full_rates[-1] if full_rates[-1] <= full_limit else 0)
 
 
