@@ -6,9 +6,9 @@
  * The caller owns all state, as arrays with one row per group. When they are full, the call returns its position, and
  * the caller enlarges them and continues from there.
  */
-#include <stdlib.h>
-
 #include "accumulators.h"
+
+#include <stdlib.h>
 
 /* A chunk has at most CHUNK_ROWS selected rows, out of at most CHUNK_EXTENT consecutive ones. */
 enum { CHUNK_EXTENT = 1 << 15, DENSE_CELLS_MAX = 1 << 18, TIES_MAX = 1 << 16, PREFETCHED_ROWS_MAX = 32 };

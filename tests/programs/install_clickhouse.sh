@@ -3,5 +3,5 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 environment=${XDG_CACHE_HOME:-$HOME/.cache}/timesplit/clickhouse
-../../.venv/bin/python -m venv --clear "$environment"
+"$(realpath --no-symlinks ../../.venv/bin/python)" -m venv --clear "$environment"
 "$environment/bin/python" -m pip install --quiet --constraint ../../constraints.txt chdb==4.6.0 chdb-core==26.11.1

@@ -34,7 +34,7 @@ java_client() {
 python_client() {
   local new=${*: -1}
   # Only bin/python of it is used, which bears the move.
-  python3 -m venv "$new" && "$new/bin/python" -m pip install --quiet --only-binary :all: "${@:1:$#-1}"
+  "$(../find_old_python.sh)" -m venv "$new" && "$new/bin/python" -m pip install --quiet --only-binary :all: "${@:1:$#-1}"
 }
 
 node_client() {

@@ -6,6 +6,6 @@ cd "$(dirname "$0")"
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/timesplit
 for packages in python_*.txt; do
   environment=$cache/programs-${packages%.txt}
-  "${PYTHON:-python3}" -m venv "$environment"
+  "$(./find_old_python.sh)" -m venv "$environment"
   "$environment/bin/python" -m pip install --quiet --requirement "$packages"
 done

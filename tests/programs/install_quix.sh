@@ -4,5 +4,5 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 environment=${XDG_CACHE_HOME:-$HOME/.cache}/timesplit/quix
-../../.venv/bin/python -m venv --clear "$environment"
+"$(realpath --no-symlinks ../../.venv/bin/python)" -m venv --clear "$environment"
 "$environment/bin/python" -m pip install --quiet --constraint python_quix_bytewax.txt quixstreams

@@ -3,5 +3,5 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 environment=${XDG_CACHE_HOME:-$HOME/.cache}/timesplit/superset
-"${PYTHON:-python3}" -m venv "$environment"
+"$(./find_old_python.sh)" -m venv "$environment"
 "$environment/bin/python" -m pip install --quiet --no-compile --requirement superset.txt

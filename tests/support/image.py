@@ -65,7 +65,7 @@ class Image:
 def base_root(path: Path) -> Path:
     """Return the Debian root, with a C compiler, that stands in for the Dockerfile's first base image."""
     name = next(line.value[0] for line in dockerfile.parse_file(str(path)) if line.cmd == "FROM")
-    return CACHE / f"debian-{name.rpartition('-')[2]}-cc"
+    return CACHE / f"debian-{name.rpartition('-')[2]}-python"
 
 
 def skip_reason(path: Path) -> str:
