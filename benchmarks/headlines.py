@@ -32,7 +32,7 @@ COMMANDS: Mapping[str, str] = {
     "materialized-views": "benchmarks materialized_views --parts backfill hop latency --rounds 3 --seconds 30",
     "sql-indexed": "benchmarks against_questdb --events 100000000 --split-bytes 268435456"
     " --memory-bytes-max 1073741824 --states sealed --runs 5 --index",
-    "job-costs": "benchmarks job_costs --split-mib 64 --rounds 1",
+    "job-costs": "benchmarks job_costs --split-mib 64",
     "mirror": "benchmarks mirror",
     "restart": "benchmarks restart --limit inf",
     "loading": "benchmarks load_rate --rows 3000000",

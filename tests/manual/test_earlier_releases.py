@@ -10,9 +10,6 @@ from tests.support.markdown import DESIGN_PAGES, DOCS, ROOT, parse_table
 
 CHANGELOG = ROOT / "CHANGELOG.md"
 UPGRADE_GUIDE = DOCS / "operations" / "upgrading.md"
-# These compare with earlier releases until their figures are measured again.
-PERFORMANCE_PAGE = DOCS / "performance.md"
-README_PERFORMANCE = re.compile(r"^## Performance\n.*?(?=^## )", re.MULTILINE | re.DOTALL)
 FILE_FORMAT_PAGES = (DOCS / "reference" / "backup-format.md",)
 # The changelog has the newest release first.
 NEWEST_RELEASE, *EARLIER_RELEASES = re.findall(r"^## (\d+\.\d+)\.\d+", CHANGELOG.read_text(), re.MULTILINE)
@@ -39,7 +36,7 @@ def find_mentions(text: str, *, includes_unnamed: bool = True) -> list[str]:
 
 def may_mention_earlier_releases(page: Path) -> bool:
     is_for_contributors = page.parent in {DOCS / "decisions", DOCS / "notes"}
-    return is_for_contributors or page in {CHANGELOG, UPGRADE_GUIDE, PERFORMANCE_PAGE, *FILE_FORMAT_PAGES}
+    return is_for_contributors or page in {CHANGELOG, UPGRADE_GUIDE, *FILE_FORMAT_PAGES}
 
 
 def test_no_other_page_mentions_an_earlier_release_or_data_format() -> None:
@@ -47,7 +44,7 @@ def test_no_other_page_mentions_an_earlier_release_or_data_format() -> None:
     for page in [*sorted(ROOT.glob("*.md")), *DESIGN_PAGES, *sorted(DOCS.rglob("*.md"))]:
         if may_mention_earlier_releases(page):
             continue
-        text = README_PERFORMANCE.sub("", page.read_text()) if page == ROOT / "README.md" else page.read_text()
+        text = page.read_text()
         # The pages outside the manual may say how compatibility is kept and tested, without naming a release.
         mentions = find_mentions(text, includes_unnamed=DOCS in page.parents)
         faults.extend(f"{page.relative_to(ROOT)}: {mention}" for mention in mentions)
