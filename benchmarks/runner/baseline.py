@@ -38,7 +38,8 @@ def _build_commit(name: str) -> Path:
         BASELINES.mkdir(parents=True, exist_ok=True)
         archive = subprocess.check_output(["git", "archive", commit, "setup.py", *list_packages(commit)], cwd=ROOT)
         with tempfile.TemporaryDirectory(dir=BASELINES) as parent, tarfile.open(fileobj=io.BytesIO(archive)) as files:
-            files.extractall(new := Path(parent, commit))
+            new = Path(parent, commit)
+            files.extractall(new)
             (new / "setup.cfg").write_text("[options]\npackages = store\n")
             subprocess.run([sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"], cwd=new, check=True)
             if not folder.exists():  # Another run may have built it meanwhile.

@@ -50,7 +50,8 @@ class DigitSurvey:
         integers = numbers[is_candidate].astype(np.int64)
         for width in WIDTHS:
             least: int = 10 ** (width - 1)
-            if len(candidates := integers[(integers >= least) & (integers < 10 * least)]):
+            candidates = integers[(integers >= least) & (integers < 10 * least)]
+            if len(candidates):
                 is_valid = parse_digits(candidates, width)[1]
                 if width == _FULL_WIDTH:
                     # A double can round second 59.999 up to 60.

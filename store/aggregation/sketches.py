@@ -91,7 +91,8 @@ class QuantileSketch:
 
     def _compact(self) -> None:
         """Halve the lowest full level, until all levels together fit."""
-        while self.size > sum(capacities := self._list_capacities()):
+        while self.size > sum(self._list_capacities()):
+            capacities = self._list_capacities()
             height = next(at for at, level in enumerate(self._levels) if len(level) > capacities[at])
             level = np.sort(self._levels[height])
             unpaired = len(level) % 2
