@@ -37,7 +37,7 @@ from ..model.expressions import (
     format_expression,
     list_read_attributes,
     to_event_function,
-    to_fingerprint_text,
+    to_setting,
     wrap_user_function,
 )
 from ..model.patterns import MATCH_COLUMNS, Pattern
@@ -419,14 +419,14 @@ class Stream(_StreamOperations):
             carries=("",),
             has_function=not isinstance(condition, Expression),
         ).with_factory(lambda context: Filter(to_event_function(context.adapt_expression(condition), "filter()")))
-        return self.made("filter", [to_fingerprint_text(condition)], make, written)
+        return self.made("filter", [to_setting(condition)], make, written)
 
     def map(self, change: Callable[[Attributes], Mapping[str, Value]]) -> Stream:
         """Replace each event's attributes with those that the function returns."""
         make = partial(Map, wrap_user_function(change, "map()"))
         return self.made(
             "map",
-            [to_fingerprint_text(change)],
+            [to_setting(change)],
             make,
             StreamDescription(f"map({format_expression(change)})", self.node.written.by, has_function=True),
         )
@@ -452,7 +452,7 @@ class Stream(_StreamOperations):
                 }
             )
         )
-        settings = [[name, to_fingerprint_text(one)] for name, one in values.items()]
+        settings = [[name, to_setting(one)] for name, one in values.items()]
         return self.made("assign", settings, partial(Assign, functions), written)
 
     def select(self, *names: str) -> Stream:

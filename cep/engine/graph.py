@@ -67,8 +67,8 @@ def format_call(method: str, *arguments: object, **named: object) -> str:
 class StreamNode:
     """A stream in the plan. `make` creates the operator that computes it from `inputs`; the source has neither.
 
-    `name` appears in row ids and status reports. `settings` must be JSON-serializable and is part of the plan
-    fingerprint: an app with other settings must not resume from the committed offsets. If `is_final` is false, the
+    `name` appears in row ids and status reports. `settings` has JSON values and `LambdaSetting`s, and is part of the
+    plan fingerprint: an app with other settings must not resume from the committed offsets. If `is_final` is false, the
     stream's rows may change, are emitted in `Batch.late`, and cannot feed another operator. `copy` numbers the
     copies of a stream that outputs with different histories need (see `layouts.wire_outputs`).
     `includes_late` marks an output that also emits `Batch.deferred`.

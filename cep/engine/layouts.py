@@ -7,7 +7,7 @@ numbers shift when an earlier stream is added or removed.
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from itertools import combinations, islice
@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ..model.events import NEVER_MS
+from ..model.lambda_names import LambdaSetting
 from ..operators.operator import BoundedLookback
 from ..operators.stateful import StatefulOperator
 from ..operators.stateless import StatelessOperator
@@ -29,6 +30,7 @@ _NUMBER: Final = re.compile(r"-\d+$")
 
 Output = tuple[StreamNode, str]
 """A stream and the name of its sink."""
+GetText = Callable[[LambdaSetting], str]
 
 
 class Wiring(NamedTuple):
@@ -50,7 +52,15 @@ class Wiring(NamedTuple):
         ]
 
 
-def hash_plan(outputs: Sequence[Output], key: str | None) -> str:
+def _get_text(setting: LambdaSetting) -> str:
+    return setting.text
+
+
+def _get_python_311_text(setting: LambdaSetting) -> str:
+    return setting.python_311_text
+
+
+def hash_plan(outputs: Sequence[Output], key: str | None, get_text: GetText = _get_text) -> str:
     """Compute the plan fingerprint: a hash of everything that committed state depends on.
 
     It includes the merge key, because in a keyed merge each partition is a task with its own emitted position.
@@ -61,13 +71,13 @@ def hash_plan(outputs: Sequence[Output], key: str | None) -> str:
         plans.append([*own, sink, *others])
     if key is not None:
         plans.append(["key", key])
-    return hashlib.blake2s(msgspec.json.encode(plans), digest_size=8).hexdigest()
+    return hashlib.blake2s(msgspec.json.encode(plans, enc_hook=get_text), digest_size=8).hexdigest()
 
 
-def hash_shape(output: StreamNode) -> str:
+def hash_shape(output: StreamNode, get_text: GetText = _get_text) -> str:
     indexes = {node: index for index, node in enumerate(list_operators([output]))}
     steps = [[_get_stem(node), node.settings[1:], [indexes.get(one) for one in node.inputs]] for node in indexes]
-    return hashlib.blake2s(msgspec.json.encode(steps), digest_size=5).hexdigest()
+    return hashlib.blake2s(msgspec.json.encode(steps, enc_hook=get_text), digest_size=5).hexdigest()
 
 
 def make_layout(nodes: Sequence[StreamNode], records: Sequence[OutputRecord], layout: Layout) -> Layout:
@@ -86,7 +96,7 @@ def make_layout(nodes: Sequence[StreamNode], records: Sequence[OutputRecord], la
 def read_layout(state: CommitMetadata, outputs: Sequence[Output], key: str | None) -> Layout:
     """Return a commit's layout. If it has none, recover it from the current outputs that have its fingerprint."""
     if state.layout is not None:
-        return state.layout
+        return _update_shapes(state.layout, outputs)
     unknown = OutputRecord(ANY_SINK, "", since=state.since, emitted=state.emitted, last=None)
     # Such a commit had no `include_late`, and so none of the operators that the option copies.
     plain = {one.name: one for one in list_operators(node for node, _ in outputs) if not one.includes_late}
@@ -100,9 +110,22 @@ def read_layout(state: CommitMetadata, outputs: Sequence[Output], key: str | Non
     return make_layout([node for node, _ in found], records, Layout(key=key))
 
 
+def _update_shapes(layout: Layout, outputs: Sequence[Output]) -> Layout:
+    """Replace the shapes that these outputs had under Python 3.11 with their present ones."""
+    shapes = {hash_shape(node, _get_python_311_text): hash_shape(node) for node, _ in outputs}
+
+    def update(records: Sequence[OutputRecord]) -> list[OutputRecord]:
+        return [msgspec.structs.replace(record, shape=shapes.get(record.shape, record.shape)) for record in records]
+
+    return msgspec.structs.replace(layout, outputs=update(layout.outputs), removed=update(layout.removed))
+
+
 @lru_cache(maxsize=16)  # Each task of a keyed merge needs the same search.
 def _find_subset(outputs: tuple[Output, ...], key: str | None, fingerprint: str) -> Sequence[Output] | None:
-    return next((one for one in _iter_subsets(outputs) if hash_plan(one, key) == fingerprint), None)
+    for subset in _iter_subsets(outputs):
+        if fingerprint in {hash_plan(subset, key), hash_plan(subset, key, _get_python_311_text)}:
+            return subset
+    return None
 
 
 def _iter_subsets(outputs: Sequence[Output]) -> Iterator[Sequence[Output]]:

@@ -13,10 +13,12 @@ from functools import partial
 from inspect import iscoroutinefunction
 from itertools import repeat
 from numbers import Number
+from types import FunctionType
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from ..errors import FunctionError, PlanError
 from .events import Attributes, Event, Value
+from .lambda_names import LambdaSetting
 from .time_units import SECONDS, get_unit, is_number, make_double_type
 from .validation import check_attribute, to_attribute_name
 
@@ -310,6 +312,15 @@ def to_fingerprint_text(given: Expression | Callable[..., object]) -> str:
     if " at 0x" not in text and "{" not in text:
         return text
     return f"partial({to_fingerprint_text(given.func)})" if isinstance(given, partial) else type(given).__qualname__
+
+
+def to_setting(given: Expression | Callable[..., object]) -> str | LambdaSetting:
+    """Return the setting of an operator that represents an expression or function."""
+    text = to_fingerprint_text(given)
+    function = given.func if isinstance(given, partial) else given
+    if isinstance(function, FunctionType) and function.__name__ == "<lambda>":
+        return LambdaSetting(text, function)
+    return text
 
 
 def format_expression(given: Expression | Callable[..., object]) -> str:

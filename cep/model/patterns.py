@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, cast
 from ..errors import PlanError, make_attribute_error
 from .durations import format_duration, to_milliseconds
 from .events import Attributes, Value
-from .expressions import Expression, format_expression, list_read_attributes, to_fingerprint_text
+from .expressions import Expression, format_expression, list_read_attributes, to_setting
 from .validation import check_topic
 
 STEPS_MAX: Final = 100
@@ -90,7 +90,7 @@ class Step:
 
     @property
     def settings(self) -> Sequence[object]:
-        conditions = [None if one is None else to_fingerprint_text(one) for one in (self.condition, self.until)]
+        conditions = [None if one is None else to_setting(one) for one in (self.condition, self.until)]
         count = [self.least, self.most, self.is_optional, self.is_greedy, self.between.value, self.gap_ms]
         return [self.name, self.how.value, self.topic, *conditions, *count, [step.settings for step in self.steps]]
 

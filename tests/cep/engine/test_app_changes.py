@@ -311,3 +311,25 @@ def test_a_release_without_layouts_sees_another_plan_while_an_output_catches_up(
     state = make_commit(sums(), 135)
     assert f'"{state.plans}"' in encode_metadata(state)
     assert f'"{state.plans}"' not in encode_metadata(replace(state, emitted=200))
+
+
+def make_outputs_with_comprehensions() -> list[Output]:
+    doubled = {f"{name}2": lambda event, name=name: event[name] * 2 for name in ("x", "y")}
+    first, second = [lambda event, _match, limit=limit: event["x"] > limit for limit in (1, 2)]
+    pattern = cep.pattern("a", first).followed_by("b", second).within(10)
+    return [(new_stream().filter(lambda event: event["x"]).assign(**doubled).match(pattern).node, "topic out")]
+
+
+@pytest.mark.parametrize("has_layout", [True, False])
+@pytest.mark.parametrize(
+    ("fingerprint", "shape"),
+    [("673591c8ec1abae0", "c81b92d647"), ("714791ec42e30405", "967eeb9970")],
+    ids=["release 0.4 on Python 3.11", "later versions of Python"],
+)
+def test_an_output_with_lambdas_in_comprehensions_continues_on_a_newer_python(fingerprint, shape, has_layout):
+    outputs = make_outputs_with_comprehensions()
+    layout = make_layout([outputs[0][0]], [OutputRecord("topic out", shape, emitted=99)], Layout())
+    last = CommitMetadata(0, 0, 0, 99, fingerprint, layout=layout if has_layout else None)
+    assert decide(outputs, last) == [(Action.CONTINUE, 99)]
+    changed = [(outputs[0][0].inputs[0], "topic out")]
+    assert decide(changed, last, topic=TopicRows(True, 99)) != [(Action.CONTINUE, 99)]
