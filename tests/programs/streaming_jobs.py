@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from oscompat.folders import find_paths
+from tests.support.old_java import find_old_java
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 
@@ -130,7 +131,7 @@ def compile_job(engine: str, folder: Path, job: str, *, jars_suffix: str = "") -
     jars = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "timesplit" / f"{engine}{jars_suffix}"
     assert jars.is_dir(), f"{jars} is missing: run tests/programs/install_{engine}.sh"
     source = Path(__file__).with_name(engine) / f"{job}.java"
-    java = ["java", *OPTIONS, "-cp"]
+    java = [find_old_java() if engine == "iceberg" else "java", *OPTIONS, "-cp"]
     compiler = [*java, f"{jars}/*", "org.eclipse.jdt.internal.compiler.batch.Main", "--release", "17", "-nowarn"]
     done = subprocess.run(
         [*compiler, "-d", str(folder / "job"), str(source)], capture_output=True, text=True, timeout=120, check=False

@@ -88,27 +88,16 @@ def test_faust_copies_each_event_over_restarts(node: NodeProcess, tmp_path: Path
     assert is_killed or set(found.values()) == {1}
 
 
-@pytest.mark.parametrize(
-    ("name", "settings", "keeps_up"),
-    [
-        ("default", {}, False),
-        ("every", {"broker_commit_every": 1}, False),
-        ("lockstep", {"broker_commit_every": 1, "stream_buffer_maxsize": 1}, True),
-    ],
-)
-def test_faust_commits_past_many_gaps_only_if_it_commits_each_record(
-    node: NodeProcess, tmp_path: Path, name: str, settings: dict[str, int], keeps_up: bool
-) -> None:
-    """Check the advice in docs/guides/deduplication.md. The agent is slower than a commit, so records queue up."""
-    topic, count = f"faust-gaps-{name}", 300
+def test_faust_commits_past_the_gaps_of_dropped_duplicates(node: NodeProcess, tmp_path: Path) -> None:
+    """The first gap follows offset 0. The agent is slower than a commit, so records queue up."""
+    topic, count = "faust-gaps", 300
     node.post_json("/api/v1/topics", {"name": topic, "partitions": 1, "configs": {"deduplicate.ms": "600000"}})
     producer = Producer({"bootstrap.servers": node.kafka})
     for n in range(count):
-        for _ in range(n % 3 + 1):
+        for _ in range(3 - n % 3):
             producer.produce(topic, str(n), timestamp=START_MS)
     assert producer.flush(DEADLINE_S) == 0
     environment = {"APP": topic, "ADDRESS": node.kafka, "TOPIC": topic, "FOLDER": str(tmp_path), "STEP_S": "0.02"}
-    environment["SETTINGS"] = json.dumps(settings)
     command = [sys.executable, f"{APPS}/faust_reader.py", "worker", "--without-web"]
     seen = tmp_path / "seen"
     seen.touch()
@@ -125,7 +114,7 @@ def test_faust_commits_past_many_gaps_only_if_it_commits_each_record(
     numbers = [int(number) for number in seen.read_text().split()]
     assert set(numbers) == set(range(count + 1))
     repeated_count = len(numbers) - len(set(numbers))
-    assert repeated_count <= 3 if keeps_up else repeated_count > 3
+    assert repeated_count <= 3
 
 
 def test_bytewax_restores_its_counts_from_its_recovery_folder(node: NodeProcess, tmp_path: Path) -> None:

@@ -105,7 +105,7 @@ EVIDENCE = (
         "programs",
         "Stream processors, connectors and query engines",
         "programs",
-        "kafka shell_clients java debezium mirror flink spark iceberg jdbc python seaweedfs",
+        "kafka shell_clients java debezium mirror flink spark old_java iceberg jdbc python seaweedfs",
     ),
     Group(
         "postgres",

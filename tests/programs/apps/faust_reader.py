@@ -1,10 +1,9 @@
 """Stock Faust agent that appends each number of a topic to the file `seen` in FOLDER, and takes STEP_S for each.
 
-APP, ADDRESS, TOPIC, FOLDER, STEP_S and SETTINGS, which is a JSON object, come from the environment.
+APP, ADDRESS, TOPIC, FOLDER and STEP_S come from the environment.
 """
 
 import asyncio
-import json
 import os
 from pathlib import Path
 
@@ -12,8 +11,7 @@ import faust
 
 FOLDER = Path(os.environ["FOLDER"])
 
-settings = json.loads(os.environ["SETTINGS"])
-app = faust.App(os.environ["APP"], broker=f"kafka://{os.environ['ADDRESS']}", datadir=FOLDER, **settings)
+app = faust.App(os.environ["APP"], broker=f"kafka://{os.environ['ADDRESS']}", datadir=FOLDER)
 
 
 @app.agent(app.topic(os.environ["TOPIC"]))
