@@ -25,7 +25,7 @@ from benchmarks.systems.apache_kafka import SMALL_JVM, ApacheKafka
 from raft.formats import CURRENT_RELEASE
 from tests.cep.runtime.test_app import worker
 from tests.support import real_mirror, server_process
-from tests.support.last_release import LAST_FORMAT, ROOT, export_last_release, use_source
+from tests.support.last_release import LAST_FORMAT, ROOT, export_last_release, list_tracebacks, use_source
 from tests.support.polling import wait_until
 from tests.support.real_mirror import EAGER_BROKER, MirrorCommand, ReferenceClient, run_in_background
 from tests.support.server_cluster import ProcessCluster
@@ -435,5 +435,4 @@ def test_views_a_mirror_apps_and_an_edge_keep_every_row_during_an_upgrade(tmp_pa
         assert (reader.errors, reader.positions) == ([], writers.events.positions)
         assert persisted_format(edge) == CURRENT_RELEASE.highest
         assert len(fetch(nodes[1], "GET", "topics/t/splits")["splits"]) > 1
-    logs = [*(node.log for node in everyone), tmp_path / "mirror.log"]
-    assert [log for log in logs if "Traceback" in log.read_text()] == []
+    assert list_tracebacks(*(node.log for node in everyone), tmp_path / "mirror.log") == []

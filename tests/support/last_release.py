@@ -2,6 +2,7 @@
 
 import fcntl
 import io
+import re
 import subprocess
 import tarfile
 from pathlib import Path
@@ -17,6 +18,7 @@ FORMAT_9_RELEASE = "3e371eb8"
 ROOT = Path(__file__).parents[2]
 EXPORTS = ROOT / ".make" / "releases"
 PACKAGES = ("timesplit", "gateway", "query", "cep", "sharding", "raft", "store", "oscompat")
+LOG_ENTRY_START = re.compile(r"^(?=\d{4}-\d\d-\d\d )", re.MULTILINE)
 
 
 def list_packages(commit: str) -> list[str]:
@@ -49,3 +51,18 @@ def use_source(node: NodeProcess, source: Path) -> None:
     node.environment["PYTHONPATH"] = str(source)
     # An editable install would otherwise lend the old source the current kernel.
     node.environment["TIMESPLIT_PURE"] = "0" if source == ROOT else "1"
+
+
+def list_tracebacks(*logs: Path) -> list[str]:
+    """Return the log entries that have a traceback, except those that a release causes only on a newer Python.
+
+    Since Python 3.14, asyncio logs the exception of a shielded task whose caller was cancelled.
+    """
+    tracebacks = []
+    for log in logs:
+        for entry in LOG_ENTRY_START.split(log.read_text()):
+            heading = entry.partition("\n")[0]
+            is_release_on_newer_python = "exception in shielded future" in heading and str(EXPORTS) in heading
+            if "Traceback" in entry and not is_release_on_newer_python:
+                tracebacks.append(f"{log.name}: {entry}")
+    return tracebacks

@@ -30,6 +30,7 @@ from tests.support.last_release import (
     LAST_FORMAT,
     ROOT,
     export_last_release,
+    list_tracebacks,
     use_source,
 )
 from tests.support.polling import wait_until
@@ -199,7 +200,7 @@ def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
                 edge.kill()
             assert {reported_format(first), reported_format(second)} == {LAST_FORMAT}
         assert cluster.stop() == [0, 0]
-    assert [node.log for node in (first, second) if "Traceback" in node.log.read_text()] == []
+    assert list_tracebacks(first.log, second.log) == []
     for path in traces.values():
         kinds = {json.loads(line)[0] for line in path.read_text().splitlines()}
         assert {name for name, one in list_declarations() if one.kind not in kinds} - NOT_PROVOKED == set(), path.name
