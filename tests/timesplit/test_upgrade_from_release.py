@@ -49,16 +49,15 @@ pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
 START_MS = 1_767_605_400_000
 ROWS_PER_STEP = 20
 UNUSED_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # httpx would load all CA certificates for each request.
-# These calls need damage, a backlog, a bucket, workers, a certain leader or the new format. For them, only
+# These calls need damage, a backlog, a bucket, workers or a certain leader. For them, only
 # `tests/sharding/runtime/test_declared_calls.py` compares the bytes.
 NOT_PROVOKED = {
     *("FETCH_ENTRY", "FETCH_BATCHES", "LIST_PACKS", "FETCH_PACK", "SEAL_SPLIT", "READ_CHUNK", "CANCEL_READ"),
     *("SEARCH_UPLOADED_RUNS", "DROP_CACHED_OBJECTS", "FETCH_METRICS", "RESEND_FLUSH", "ELECT_PREFERRED"),
     *("ABORT_TRANSACTION", "DEMAND_TICKS", "FIND_OLDEST_SQL", "READ_VIEW_STATUS", "READ_DELAYS"),
-    *("LOAD_MIRRORS", "CHANGE_MIRRORED_OFFSETS", "LIST_MIRRORED_GROUPS", "DESCRIBE_DEDUPLICATION", "ANNOUNCE_STOP"),
+    *("LOAD_MIRRORS", "CHANGE_MIRRORED_OFFSETS", "LIST_MIRRORED_GROUPS", "DESCRIBE_DEDUPLICATION"),
     *("DROP_CACHED_SCHEMAS", "READ_TICK_COPY", "SCAN_PARTITION", "FETCH_RESTRICTIONS"),
     *("FETCH_ROSTER", "FORWARD_HTTP", "MARK_BODY_PARTS", "TAKE_BODY_PART", "PURGE_DELETED_TOPICS"),
-    "READ_FOR_CUT",
 }
 
 
@@ -201,9 +200,10 @@ def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
             assert {reported_format(first), reported_format(second)} == {LAST_FORMAT}
         assert cluster.stop() == [0, 0]
     assert list_tracebacks(first.log, second.log) == []
+    shared_calls = {name: declared.kind for name, declared in list_declarations() if declared.min_format <= LAST_FORMAT}
     for path in traces.values():
         kinds = {json.loads(line)[0] for line in path.read_text().splitlines()}
-        assert {name for name, one in list_declarations() if one.kind not in kinds} - NOT_PROVOKED == set(), path.name
+        assert {name for name, kind in shared_calls.items() if kind not in kinds} - NOT_PROVOKED == set(), path.name
 
 
 def fetch(node, method, path, body=None, **query):
