@@ -288,7 +288,9 @@ class ChangePlanner:
                 yield from (_Claim(one, group.name, task=task) for one in layout.removed)
 
     def _iter_task_layouts(self) -> Iterator[Layout]:
-        return (one.layout for one in self._history.commits.values() if one.layout is not None)
+        for commit in self._history.commits.values():
+            if commit.layout is not None:
+                yield read_layout(commit, self._outputs, self._key)
 
 
 def _take_over(plan: OutputPlan, claims: Sequence[_Claim]) -> OutputPlan:

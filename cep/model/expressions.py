@@ -10,7 +10,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
-from inspect import iscoroutinefunction
+from inspect import iscoroutinefunction, unwrap
 from itertools import repeat
 from numbers import Number
 from types import FunctionType
@@ -317,8 +317,10 @@ def to_fingerprint_text(given: Expression | Callable[..., object]) -> str:
 def to_setting(given: Expression | Callable[..., object]) -> str | LambdaSetting:
     """Return the setting of an operator that represents an expression or function."""
     text = to_fingerprint_text(given)
-    function = given.func if isinstance(given, partial) else given
-    if isinstance(function, FunctionType) and function.__name__ == "<lambda>":
+    if isinstance(given, Expression):
+        return text
+    function = unwrap(given.func if isinstance(given, partial) else given)
+    if isinstance(function, FunctionType) and function.__code__.co_name == "<lambda>":
         return LambdaSetting(text, function)
     return text
 

@@ -6,6 +6,7 @@ it, as in `<listcomp>.<lambda>` (PEP 709). Only the source code still shows that
 
 import ast
 import linecache
+import re
 from collections.abc import Iterator
 from functools import cached_property, lru_cache
 from types import CodeType, FunctionType
@@ -17,6 +18,7 @@ _COMPREHENSION_NAMES: Final = {
     ast.DictComp: "<dictcomp>",
     ast.GeneratorExp: "<genexpr>",
 }
+_INLINED_SCOPE: Final = re.compile(r"<(list|set|dict)comp>\.")
 
 
 class LambdaSetting:
@@ -30,20 +32,20 @@ class LambdaSetting:
     def python_311_text(self) -> str:
         """The text under Python 3.11, or the present one if the lambda's source is not available."""
         code = self._function.__code__
-        names = [name for node, name in _list_lambdas(code.co_filename) if _contains_code(node.body, code)]
-        if not names:
-            return self.text
-        # The innermost lambda comes last.
-        return self.text.replace(self._function.__qualname__, names[-1])
+        source = "".join(linecache.getlines(code.co_filename, self._function.__globals__))
+        for node, name in _list_lambdas(source, code.co_filename):
+            if _contains_code(node.body, code) and _INLINED_SCOPE.sub("", name) == code.co_qualname:
+                return self.text.replace(code.co_qualname, name)
+        return self.text
 
 
 @lru_cache(maxsize=16)
-def _list_lambdas(file_name: str) -> list[tuple[ast.Lambda, str]]:
+def _list_lambdas(source: str, file_name: str) -> list[tuple[ast.Lambda, str]]:
+    """Return no lambdas if the file has become invalid since its import, or is nested too deeply."""
     try:
-        module = ast.parse("".join(linecache.getlines(file_name)))
-    except SyntaxError:  # The file has been edited since its import.
+        return list(_iter_lambdas(ast.parse(source, file_name), ""))
+    except SyntaxError, ValueError, RecursionError:
         return []
-    return list(_iter_lambdas(module, ""))
 
 
 def _iter_lambdas(node: ast.AST, prefix: str) -> Iterator[tuple[ast.Lambda, str]]:

@@ -20,7 +20,6 @@ from .copy_rules import (
     find_lasting_problem,
     find_loss,
     find_loss_before_stream,
-    is_overtaken_by_deletion,
     make_divergence,
 )
 from .ledger_pages import LedgerCursor
@@ -155,9 +154,8 @@ class CatalogWrite(TopicsStage):
         """Stop a copy, unless nothing that it has or has promised is lost by continuing, or the operator agrees."""
         ends, outcomes = self._local.list_ends(copy.topic_id), self._outcomes
         is_first_copy = copy.topic_id not in self._catalog.caught_up_ms and _is_created(copy)
-        is_overtaken = source is not None and is_overtaken_by_deletion(ends, source)
         # A first copy has promised no records, but a missed tombstone would leave a key that the primary lacks.
-        is_harmless = (is_first_copy or is_overtaken) and not is_compacted(copy.configs)
+        is_harmless = is_first_copy and not is_compacted(copy.configs)
         if problem.is_loss and (is_harmless or copy.name in self._request.accepted_losses):
             assert source is not None
             outcomes.notices.append(f"Topic {copy.name!r} continues without the records that the primary has removed.")

@@ -86,19 +86,6 @@ def find_loss(copy: TopicRecord, tick: int, source: TopicRound, behind_ms: int) 
     return None
 
 
-def is_overtaken_by_deletion(ends: Sequence[int], source: TopicRound) -> bool:
-    """Return whether DeleteRecords has removed all records of a copy, and nothing else has removed any later ones.
-
-    The primary drops a split once all its events are deleted, and with it the ticks that such a copy needs. A new copy
-    then lacks no record that a client has not deleted.
-    """
-    if not source.cut:
-        return False
-    has_undeleted_records = any(end > reading.deleted_end for end, reading in zip(ends, source.cut, strict=False))
-    has_expired_records = any(reading.offsets.log_start > reading.deleted_end for reading in source.cut)
-    return not has_undeleted_records and not has_expired_records
-
-
 def find_lasting_problem(stored: MirrorProblem | None, *, is_discarded: bool) -> TopicProblem | None:
     """Return a problem that an earlier round has found while it wrote, if this one must act on it before it writes.
 

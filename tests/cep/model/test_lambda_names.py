@@ -1,6 +1,7 @@
 """Lambdas get the names that Python 3.11 gave them. The expected names are the output of that version."""
 
-from functools import partial
+import runpy
+from functools import cache, partial
 
 import pytest
 
@@ -28,6 +29,7 @@ class Rules:
         (*[function for function in [lambda event: event] if function], "<lambda>"),
         (*[(lambda: lambda event: event)() for _ in ONE], "<listcomp>.<lambda>.<locals>.<lambda>"),  # noqa: PLC3002
         (*[partial(lambda number, _: number, number) for number in ONE], "partial(<listcomp>.<lambda>)"),
+        (*[cache(lambda event: event) for _ in ONE], "<listcomp>.<lambda>"),
         (build(), "build.<locals>.<dictcomp>.<lambda>"),
         (*Rules.listed, "Rules.<listcomp>.<lambda>"),
     ],
@@ -39,3 +41,14 @@ def test_the_name_includes_the_comprehensions_around_a_lambda(function, name):
 def test_a_lambda_without_source_keeps_its_name():
     (function,) = eval("[lambda event: event for _ in [1]]")
     assert to_setting(function).python_311_text == "<lambda>"
+
+
+def test_a_renamed_lambda_keeps_its_name():
+    (function,) = [lambda event: event for _ in ONE]
+    function.__qualname__ = "is_large"
+    assert to_setting(function).python_311_text == "is_large"
+
+
+def test_a_lambda_in_a_deeply_nested_file_keeps_its_name(tmp_path):
+    (app := tmp_path / "app.py").write_text(f"function = lambda event: event\ntotal = 0{' + 1' * 1_500}\n")
+    assert to_setting(runpy.run_path(str(app))["function"]).python_311_text == "<lambda>"
