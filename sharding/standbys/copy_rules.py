@@ -74,7 +74,8 @@ def find_divergence(copy: TopicRecord, ends: Sequence[int], tick: int, source: T
 def find_loss(copy: TopicRecord, tick: int, source: TopicRound, behind_ms: int) -> TopicProblem | None:
     """Return what the primary has removed before it was copied. The copy was last complete `behind_ms` ago."""
     if tick < source.expired_tick:
-        return make_loss(copy.name, "A part of its history has expired on the primary before the events were copied.")
+        cause = "Retention or DeleteRecords has removed a part of its history on the primary before it was copied."
+        return make_loss(copy.name, cause)
     lost = {one.index: (one.offset, one.lost_end) for one in source.records if one.offset < one.lost_end}
     if lost:
         return make_expiry(copy.name, lost)

@@ -11,7 +11,6 @@ from tests.support.standby_history import (
     get_local,
     history_pair,
     list_events,
-    list_split_ticks,
     make_rows,
     write_split,
 )
@@ -208,38 +207,21 @@ async def test_each_side_compacts_and_missed_tombstones_stop_the_copy(tmp_path, 
         assert b"k1" not in [row.key for row in (await b.read_log("c", 1))[0][2]]
 
 
-async def delete_ahead_of_the_copy(pair, deleted_ends):
-    """Copy one split with ten records in each of two partitions, write two more, and delete records."""
-    a = pair.a
-    await create(a, "s", 2, STREAM)
-    await write_split(a, "s", 0)
-    await pair.check_equal()
-    for first in (10, 20):
-        await write_split(a, "s", first)
-    for index, end in enumerate(deleted_ends):
-        await delete_records(a, "s", index, end)
-
-
-async def test_a_stream_continues_if_delete_records_has_dropped_splits_that_were_not_copied(tmp_path):
+async def test_a_stream_whose_uncopied_split_was_dropped_stops_and_is_copied_again_on_request(tmp_path):
     async with history_pair(tmp_path) as pair:
-        await delete_ahead_of_the_copy(pair, [20, 20])
-        await expire(pair.a)
-        assert len(list_split_ticks(pair.a, "s")) == 1
-        assert not (await pair.catch_up()).problems
-        await write_split(pair.a, "s", 30)
+        a = pair.a
+        await create(a, "s", 1, STREAM)
+        await write_split(a, "s", 0)
+        await pair.check_equal()
+        for first in (10, 20):
+            await write_split(a, "s", first)
+        await delete_records(a, "s", 0, 20)
+        await expire(a)
+        problem = (await pair.catch_up()).problems["s"]
+        assert ("DeleteRecords" in problem.text, "--accept-loss-of" in problem.text) == (True, True)
+        assert len(await list_events(pair.b, "s")) == 10
+
+        await pair.start(accept=["s"])
+        await write_split(a, "s", 30)
         await check_compared(pair, "s")
-        assert len(await list_events(pair.b, "s")) == 40
-
-
-@pytest.mark.parametrize(
-    ("deleted_ends", "limits"),
-    [([10, 0], ["history.retention.ms"]), ([10, 10], ["retention.ms", "history.retention.ms"])],
-    ids=["copy has undeleted records", "later records have expired"],
-)
-async def test_a_stream_stops_if_retention_has_dropped_splits_that_were_not_copied(tmp_path, deleted_ends, limits):
-    async with history_pair(tmp_path) as pair:
-        await delete_ahead_of_the_copy(pair, deleted_ends)
-        for limit in limits:
-            await pair.a.apply_retention("s", limit)
-        assert (await pair.catch_up()).problems["s"].is_loss
         assert len(await list_events(pair.b, "s")) == 20
