@@ -154,7 +154,7 @@ def test_users_change_their_own_password_and_the_header_fits_their_name(root: ht
         log_in(tab, name, " new é ")
         expect(row_names(tab)).to_contain_text([name])
         expect(tab.locator("#who")).to_have_text(name)
-        for width in (1541, 1260, 800, 390):
+        for width in (1621, 1260, 800, 761, 390):
             tab.set_viewport_size({"width": width, "height": 800})
             tab.wait_for_function(HEADER_FITS, arg=width)
     finally:
