@@ -1,7 +1,7 @@
 """Planted bugs in the standby. The check that a bug names must find it."""
 
 from collections.abc import Callable
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from msgspec.structs import replace
 
@@ -47,7 +47,7 @@ def writer_is_not_checked() -> BugPatch:
     return combine(
         patch("sharding.cluster.standby_commands.find_writer_error", lambda *_: None),
         patch("sharding.mirrors.loader.get_copy", lambda catalog, _writer, topic_id: catalog.topics[topic_id]),
-        patch.object(RoundWriter, "_check_source", lambda *_: None),
+        patch.object(RoundWriter, "_check_source", AsyncMock()),
     )
 
 
