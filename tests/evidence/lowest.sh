@@ -38,4 +38,6 @@ if (($# == 0)); then
     set -- --numprocesses auto --dist worksteal tests/store tests/query tests/gateway/{files,http,postgres} \
         tests/timesplit/{commands,databases,observability,server}
 fi
-$lowest/bin/python -m pytest -q -p no:cacheprovider -p tests.evidence.old_click --tier core "$@"
+# Old releases of Starlette call this function, which Python 3.14 has deprecated.
+deprecated="ignore:'asyncio.iscoroutinefunction' is deprecated:DeprecationWarning"
+$lowest/bin/python -m pytest -q -p no:cacheprovider -p tests.evidence.old_click --tier core -W "$deprecated" "$@"
