@@ -7,7 +7,7 @@ numbers shift when an earlier stream is added or removed.
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from itertools import combinations, islice
@@ -110,9 +110,14 @@ def read_layout(state: CommitMetadata, outputs: Sequence[Output], key: str | Non
     return make_layout([node for node, _ in found], records, Layout(key=key))
 
 
+@lru_cache(maxsize=16)  # Each task of a keyed merge reads the layouts of all others.
+def _map_python_311_shapes(outputs: tuple[Output, ...]) -> Mapping[str, str]:
+    return {hash_shape(node, _get_python_311_text): hash_shape(node) for node, _ in outputs}
+
+
 def _update_shapes(layout: Layout, outputs: Sequence[Output]) -> Layout:
     """Replace the shapes that these outputs had under Python 3.11 with their present ones."""
-    shapes = {hash_shape(node, _get_python_311_text): hash_shape(node) for node, _ in outputs}
+    shapes = _map_python_311_shapes(tuple(outputs))
 
     def update(records: Sequence[OutputRecord]) -> list[OutputRecord]:
         return [msgspec.structs.replace(record, shape=shapes.get(record.shape, record.shape)) for record in records]
