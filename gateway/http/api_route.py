@@ -54,7 +54,7 @@ class ApiRoute(NamedTuple):
 
     A `permission` that is text describes a check that the handler makes itself, because the path is not enough to
     decide it. Successful requests other than GET go to the audit log if the route `is_audited`. The default `summary`
-    is the first line of the handler's docstring. `redirect` names the node to which others forward the request, which
+    is the first line of the handler's docstring. `forward_to` names the node to which others forward the request, which
     must be safe to repeat there. A route that `takes_query_slot` has one on the node that serves it, and on the node
     that receives it until the last byte is sent.
 
@@ -87,7 +87,7 @@ class ApiRoute(NamedTuple):
     quota: QuotaKey | None = None
     is_audited: bool = True
     takes_query_slot: bool = False
-    redirect: Literal["leader", "coordinator"] | None = None
+    forward_to: Literal["leader", "coordinator"] | None = None
     allows_standby: bool = False
 
     @property

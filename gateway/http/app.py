@@ -19,7 +19,7 @@ from query.patterns.service import CepQueryService
 from query.sql.service import SqlService
 from query.sql.syntax.errors import SqlEndedError
 from sharding.api.node import NodeApi
-from sharding.errors import NotReplicatedHereError, ShardingError
+from sharding.errors import ShardingError
 from sharding.runtime.rpc import Rpc
 from sharding.services.consumer_lag import ConsumerLagTracker
 from sharding.services.remote_groups import GroupRpcs
@@ -35,7 +35,7 @@ from .authorization import RouteGuard
 from .body_parts import BodyParts
 from .console_files import ConsoleFiles
 from .console_login import ConsoleLogin
-from .forwarder import ForwardedError, RequestForwarder
+from .forwarder import ForwardedError, RequestForwarder, on_forwarded_error
 from .health_reason import Reason
 from .iceberg_catalog import IcebergCatalog, adapt_catalog_routes
 from .influx.endpoints import InfluxEndpoints
@@ -265,8 +265,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         ],
         exception_handlers={
             HttpError: on_error,
-            NotReplicatedHereError: forwarder.on_error,
-            ForwardedError: forwarder.on_error,
+            ForwardedError: on_forwarded_error,
             ShardingError: on_error,
             StoreError: on_error,
             SqlEndedError: on_error,

@@ -218,7 +218,7 @@ def parse_seal_watermark_ms(parameters: QueryParams, now_ms: int) -> int | None:
 
 
 def parse_sealed_only(parameters: QueryParams) -> bool:
-    """Parse the `sealed=` of a request that lists splits. Other parameters are ignored, as in earlier releases."""
+    """Parse the `sealed=` of a request that lists splits. Other parameters are ignored."""
     return parse_flag(parameters, "sealed")
 
 

@@ -76,7 +76,7 @@ def wants_escaped_formulas(request: Request) -> bool:
 
 
 def wants_strict(request: Request, settings: HttpSettings) -> bool:
-    """Read `strict=`, or else `X-Strict`. A node of release 0.2 rejects the parameter, and ignores the header."""
+    """Read `strict=`, or else `X-Strict`, or else the node's setting."""
     parameters = request.query_params
     text = parameters["strict"] if "strict" in parameters else _find_header(request, b"x-strict")
     return parse_strict(text, default=settings.is_strict)

@@ -94,7 +94,6 @@ async def test_a_node_without_replicas_answers_every_kind_of_query(tmp_path: Pat
         serve_http(nodes.node(3), tmp_path / "node3/topics") as (follower, client),
     ):
         node, known = nodes.node(3), KnownEvents()
-        await nodes.until(lambda: all(one.node.shard_access.may_use(7) for one in nodes.running))
         for name in TOPICS:
             fields = {"schema": Schema.of(SCHEMA, ["price"]), "configs": STREAM_CONFIGS} if name in STREAMS else {}
             topic = await node.topic_admin.create_topic(NewTopic(name=name, replicas=REPLICAS[name], **fields))

@@ -278,7 +278,7 @@ async def test_another_node_admits_its_part_of_a_query_under_the_same_user(tmp_p
         await cluster.node(1).topic_admin.create_topic(
             NewTopic(name="t", replicas=[[1]], schema=Schema.of({"n": "long"}))
         )
-        await until_true(lambda: cluster.node(2).shard_access.may_use(9) and cluster.node(2).topics.find("t"))
+        await until_true(lambda: cluster.node(2).topics.find("t"))
         lane = cluster.node(1).time.snapshots.turns
         for _ in range(lane.places.limit):
             await turns.enter_async_context(lane.take("greedy"))

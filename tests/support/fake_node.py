@@ -732,8 +732,6 @@ class FakeStorage(FakeService):
 
 class FakeCluster(FakeService):
     controller_id = 7
-    has_remote_epochs = True
-
     def nodes(self) -> list[NodeAddress]:
         own = NodeAddress(
             node_id=7, host="127.0.0.1", kafka_port=self._node.port, http_port=1, endpoints=self._node.endpoints
@@ -779,8 +777,6 @@ class FakeCluster(FakeService):
 
 
 class FakeCoordinators(FakeService):
-    supports_consumer_protocol = False
-
     def find_coordinator(self, kind: str, key: str) -> NodeAddress:
         if key == "lost":
             raise CoordinatorNotAvailableError(key)
@@ -844,7 +840,6 @@ class FakeNode:
         self.standbys = SimpleNamespace(role=ClusterRole())
         self.described: ClusterDescription | None = None
         self.placed: list[list[int]] = []
-        self.has_transactions = True
         self.port = 0
         self.endpoints: Sequence[Endpoint] = ()
         self.leaders = FakeLeaders(self)
@@ -868,8 +863,6 @@ class FakeNode:
 
     @property
     def transactions(self) -> FakeTransactions:
-        if not self.has_transactions:
-            raise CoordinatorNotAvailableError("not all nodes know transactions")
         return self.fake_transactions
 
     def commit_soon(self) -> None:

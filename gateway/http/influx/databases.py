@@ -12,7 +12,7 @@ import anyio
 from sharding.access.interfaces import Operation, Requester
 from sharding.api.node import NodeApi
 from sharding.api.topics import RESERVED_PREFIXES, NewTopic, Topic
-from sharding.errors import InvalidConfigError, TopicExistsError
+from sharding.errors import TopicExistsError
 from sharding.topics.configs import AUTO_TIME_FORMAT, get_config, reads_lines
 from sharding.topics.materialized_rules import check_not_derived
 from store.inspection.fix_commands import topics_command
@@ -125,9 +125,6 @@ class Databases:
             topic = await self._node.topic_admin.create_topic(request)
         except TopicExistsError:
             return self._node.topics.get(name)
-        except InvalidConfigError as error:
-            # The settings are valid, so the cause is an unfinished upgrade, and the agent should keep its points.
-            raise HttpError(503, f"Topic {name!r} cannot be created yet. {error}") from error
         except BaseException as error:
             # After a timeout, a cancellation or a leader change, the topic may exist nevertheless.
             self._audit.record(principal, requester.host, action, AuditOutcome.FAILED, str(error))

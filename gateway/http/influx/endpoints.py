@@ -1,7 +1,7 @@
 """The handlers of /write, /api/v2/write, /api/v3/write_lp, /query and /ping.
 
 Status 204 means that all points are committed. With 400, every point that can ever be stored has been, so the agent may
-drop its batch. With 503, it must send the batch again. No request is redirected, because agents do not repeat a body.
+drop its batch. With 503, it must send the batch again.
 """
 
 from collections.abc import Callable

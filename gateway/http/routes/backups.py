@@ -127,7 +127,7 @@ class BackupEndpoints:
         PartitionState,
         parameters=PARTITION_NAMES,
         required=PARTITION_NAMES,
-        redirect="leader",
+        forward_to="leader",
     )
     async def read_partition_state(self, request: Request) -> Response:
         """Get the deletions and erasures of a partition."""
@@ -140,7 +140,7 @@ class BackupEndpoints:
         PartitionSources,
         parameters=PARTITION_NAMES,
         required=PARTITION_NAMES,
-        redirect="leader",
+        forward_to="leader",
     )
     async def read_sources(self, request: Request) -> Response:
         """Get the sources of a partition and their positions."""
@@ -184,7 +184,7 @@ class BackupEndpoints:
         required=BATCHES_NAMES,
         other_statuses=(408, 413, 507),
         files=("application/octet-stream",),
-        redirect="leader",
+        forward_to="leader",
         quota=QuotaKey.PRODUCER_BYTE_RATE,
         is_audited=False,
     )
@@ -207,7 +207,7 @@ class BackupEndpoints:
         status=204,
         body=LoadTicksRequest,
         other_statuses=(507,),
-        redirect="leader",
+        forward_to="leader",
     )
     async def load_ticks(self, request: Request) -> Response:
         """Load ticks."""
@@ -223,7 +223,7 @@ class BackupEndpoints:
         LogStartResponse,
         body=LogStartRequest,
         other_statuses=(507,),
-        redirect="leader",
+        forward_to="leader",
     )
     async def load_log_start(self, request: Request) -> Response:
         """Set the log start of a partition."""
@@ -239,7 +239,7 @@ class BackupEndpoints:
         status=204,
         body=LoadSourcesRequest,
         other_statuses=(507,),
-        redirect="leader",
+        forward_to="leader",
     )
     async def load_sources(self, request: Request) -> Response:
         """Load sources and their positions."""
@@ -247,7 +247,7 @@ class BackupEndpoints:
         await self.node.backups.load_sources(name, body.partition, body.sources, body.restore_id)
         return Response(status_code=204)
 
-    @ApiRoute("GET /topics/{topic}/backup/materialized", Needs.READ_TOPIC, SavedView, redirect="leader")
+    @ApiRoute("GET /topics/{topic}/backup/materialized", Needs.READ_TOPIC, SavedView, forward_to="leader")
     async def read_view(self, request: Request) -> Response:
         """Get the definition and position of a materialized view."""
         view = await self.node.backups.read_view(request.path_params["topic"])
@@ -294,7 +294,7 @@ class BackupEndpoints:
         status=204,
         body=LoadViewRequest,
         other_statuses=(507,),
-        redirect="leader",
+        forward_to="leader",
     )
     async def load_view(self, request: Request) -> Response:
         """Load the definition and position of a materialized view."""

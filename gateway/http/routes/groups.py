@@ -87,7 +87,7 @@ class GroupEndpoints:
         "GET /groups/{group:group}",
         Needs.DESCRIBE_GROUP,
         GroupAnswer,
-        redirect="coordinator",
+        forward_to="coordinator",
         summary="Describe a consumer group's members, assignments, committed offsets and lag",
     )
     async def describe(self, request: Request) -> Response:
@@ -128,7 +128,7 @@ class GroupEndpoints:
         Needs.DELETE_GROUP,
         status=204,
         other_statuses=WRITE_STATUSES,
-        redirect="coordinator",
+        forward_to="coordinator",
         allows_standby=True,
     )
     async def delete(self, request: Request) -> Response:

@@ -50,14 +50,14 @@ class PartitionEndpoints:
 
     async def _read_ends(self, request: Request, topic: Topic) -> tuple[Sequence[PartitionEnd], int | None]:
         """Return the end of each partition, and the partition that the watermark is waiting for."""
-        may_redirect = request.query_params.get("redirect", "true")
-        if may_redirect not in {"true", "false"}:
-            raise HttpError(400, f"redirect: expected true or false, but got {may_redirect[:60]!r}.")
+        may_forward = request.query_params.get("redirect", "true")
+        if may_forward not in {"true", "false"}:
+            raise HttpError(400, f"redirect: expected true or false, but got {may_forward[:60]!r}.")
         try:
             stream = await open_stream(self.node, topic.name, is_status_only=True)
             held_by, ends = (await stream.describe_watermark()).held_by, await stream.list_partition_ends()
         except NotReplicatedHereError, NotLeaderError, TimedOutError:
-            if may_redirect == "true":
+            if may_forward == "true":
                 raise
             indexes = range(topic.partition_count)
             return [PartitionEnd(partition=index, last_ms=None, client_id=None) for index in indexes], None

@@ -1,7 +1,4 @@
-"""The endpoints for inserts that can be repeated (`sharding.services.idempotent_inserts`).
-
-They have their own paths, so that a node of an older release responds with 404 instead of storing a retry again.
-"""
+"""The endpoints for inserts that can be repeated (`sharding.services.idempotent_inserts`)."""
 
 import re
 from collections.abc import Callable

@@ -24,7 +24,7 @@ from ..sync_models import render_model
 class AdoptionResponse(msgspec.Struct):
     """The catalog's objects that the bucket lacks, and the objects without a record.
 
-    `keeps_unknown` is absent in the releases whose adoption always deletes the latter.
+    `keeps_unknown` is always true: an adoption keeps the latter by default. Commands of release 0.5 look for the field.
     """
 
     missing_count: int

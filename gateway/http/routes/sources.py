@@ -146,7 +146,7 @@ def _parse_owner(text: str | None) -> str | None:
 
 @contextmanager
 def _report_overload_as_unavailable() -> Generator[None]:
-    """Respond with 503 instead of 429 during an upgrade or between splits, which no slower client would avoid."""
+    """Respond with 503 instead of 429 to a wait that no slower client would avoid, such as one for a restore."""
     try:
         yield
     except SourceAheadError:

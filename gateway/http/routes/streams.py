@@ -231,7 +231,7 @@ class StreamEndpoints:
         SplitAnswer,
         parameters=SEAL_NAMES,
         other_statuses=(204, *WRITE_STATUSES),
-        redirect="leader",
+        forward_to="leader",
     )
     async def seal(self, request: Request) -> Response:
         """Seal the open split now (204 if it is empty)."""
@@ -245,7 +245,7 @@ class StreamEndpoints:
         Needs.ALTER_TOPIC,
         RewriteProgress,
         other_statuses=WRITE_STATUSES,
-        redirect="leader",
+        forward_to="leader",
         allows_standby=True,
     )
     async def rewrite(self, request: Request) -> Response:

@@ -51,7 +51,7 @@ class TickEndpoints:
         TickAnswer,
         body=TickWanted,
         other_statuses=WRITE_STATUSES,
-        redirect="leader",
+        forward_to="leader",
     )
     async def create_tick(self, request: Request) -> Response:
         """Create a tick with a given watermark."""

@@ -128,7 +128,7 @@ def _topic_json(node: NodeApi, topic: Topic, requester: Requester) -> dict[str, 
         "configs": dict(topic.configs) if may_describe_configs else None,
         "retention_ms": int(topic.configs.get("retention.ms", topic.retention_ms)),
         "retention": msgspec.to_builtins(node.topic_admin.describe_retention(topic)),
-        # Released clients parse `schema`, and compare it with the schema that they declared.
+        # Clients compare `schema` with the plain types that they declared.
         "schema": None if schema is None else schema.simplified(),
         "declarations": {} if schema is None else schema.unbound(),
         "bindings": {} if schema is None else schema.bound(),

@@ -93,7 +93,7 @@ function renderWindows(app, result, axis) {
 function describeTime({ rows, row_times: times }) {
   const range = RANGES.find((one) => rows.every((row) => hasRange(row, one)));
   if (range) return { name: range.name, replaced: [range.start, range.end], at: (row) => row[range.start], text: (row) => `${formatExact(row[range.start])} – ${formatExact(row[range.end])}` };
-  // An app of an earlier release reports no times.
+  // Any client can write a report, so it may lack the times.
   const at = (row) => times?.[rows.indexOf(row)];
   return rows.every((row) => typeof at(row) === "number") ? { name: "event time", replaced: [], at, text: (row) => formatExact(at(row)) } : null;
 }
@@ -132,7 +132,7 @@ function renderDelayWarning(app, topics) {
     findTopic(topics, slowest.topic) && renderTopicLink(topics, slowest.topic, `View ${slowest.topic}`));
 }
 
-/** Any client can write a report, and an app of an earlier release sends no warnings. */
+/** Any client can write a report, so `warnings` may be missing or of another type. */
 const renderWarnings = ({ warnings }) => (Array.isArray(warnings) ? warnings : []).map((one) => make("p.panel.warning", {}, formatValue(one)));
 
 const renderStall = (app) => app.is_stalled && make("p.panel.warning", {}, make("b", {}, "This app is stalled. "), app.stall_reason);

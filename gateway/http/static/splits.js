@@ -9,7 +9,6 @@ import { leadersPanel } from "./leaders.js";
 import { watermarkLine } from "./plot.js";
 import { toRangeParams } from "./range.js";
 import { formatReplicaLag, renderReplicas } from "./replicas.js";
-import { consoleUrl } from "./sidebar.js";
 import { isStandby } from "./standby.js";
 import { VirtualTable } from "./virtual_table.js";
 import { HOUR, MINUTE, day, formatClock, formatTimestamp, toTimeParam } from "./time.js";
@@ -82,21 +81,17 @@ export function open({ own, tracks, below }) {
     updateView({});
   }
 
-  function drawBar(context, { partitions, may_alter: isAllowed }) {
+  function drawBar(context, { may_alter: isAllowed }) {
     const mayAlter = isAllowed && !isStandby();
-    const { splits, topic, now, cluster } = context, last = splits.at(-1), leader = partitions[0]?.leader_id;
+    const { splits, topic, now } = context, last = splits.at(-1);
     // Redraw only after a change, so that a button is not replaced while it is being clicked.
-    const renderKey = JSON.stringify([topic.name, last?.number, last?.state, last?.count > 0, mayAlter, leader, Math.floor(now / MINUTE)]);
+    const renderKey = JSON.stringify([topic.name, last?.number, last?.state, last?.count > 0, mayAlter, Math.floor(now / MINUTE)]);
     if (renderKey === bar.dataset.look) return;
     bar.dataset.look = renderKey;
     if (!last || last.state !== "open") return render(bar);
-    const due = last.opened_ms + Number(topic.configs?.["split.ms"] ?? SPLIT_MS), leaderNode = cluster.nodes.find((one) => one.node_id === leader);
-    // From data format 8 on, any node forwards a seal to the leader.
-    const canSeal = cluster.format >= 8 || leader === cluster.node_id, label = `Seal split ${last.number} now`;
+    const due = last.opened_ms + Number(topic.configs?.["split.ms"] ?? SPLIT_MS);
     render(bar,
-      mayAlter && last.count > 0 && (canSeal || !leaderNode
-        ? make("button", { type: "button", "data-key": "seal", onclick: () => confirmSeal(context, last) }, label)
-        : make("a", { href: consoleUrl(leaderNode) }, `Seal split ${last.number} on its leader, node ${leader}`)),
+      mayAlter && last.count > 0 && make("button", { type: "button", "data-key": "seal", onclick: () => confirmSeal(context, last) }, `Seal split ${last.number} now`),
       // A split of a topic without a schema is sealed only on request.
       make("span.quiet", {}, last.count === 0 ? `Split ${last.number} is open, and has no events yet.` : topic.schema && topic.configs && due > now
         && `${mayAlter ? "Otherwise it" : `Split ${last.number}`} closes at ${day(due) === day(now) ? formatClock(due) : formatTimestamp(due)}, in ${formatDuration(due - now)}, or when it is full.`));

@@ -5,9 +5,9 @@ Source: KIP-35, KIP-511, KIP-584 (features), KIP-890 (transactions v2), KIP-1242
 
 import logging
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
-from sharding.errors import CoordinatorNotAvailableError, InvalidRequestError
+from sharding.errors import InvalidRequestError
 
 from ...wire.error_codes import ErrorCode
 from ...wire.messages.api_versions import (
@@ -64,22 +64,11 @@ def _is_misrouted(request: ApiVersionsRequest, context: RequestContext) -> bool:
     return (request.cluster_id, request.node_id) != (context.node.cluster_id, context.node.node_id)
 
 
-def get_finalized_features(context: RequestContext) -> Mapping[str, int]:
-    """Return the feature levels that clients may use. There are none until all nodes support them."""
-    try:
-        _ = context.node.transactions
-    except CoordinatorNotAvailableError:
-        return {}
-    return FEATURES
-
-
 def _add_features(response: ApiVersionsResponse, context: RequestContext) -> ApiVersionsResponse:
     """Add the supported and finalized features, from which clients choose their group and transaction protocols."""
-    if not (features := get_finalized_features(context)):
-        return response
     if context.version >= FEATURES_FROM_0:
-        response.supported_features = [SupportedFeatureKey(name, 0, version) for name, version in features.items()]
-    response.finalized_features = [FinalizedFeatureKey(name, version, version) for name, version in features.items()]
+        response.supported_features = [SupportedFeatureKey(name, 0, version) for name, version in FEATURES.items()]
+    response.finalized_features = [FinalizedFeatureKey(name, version, version) for name, version in FEATURES.items()]
     response.finalized_features_epoch = 0
     return response
 

@@ -34,7 +34,7 @@ from store.records.empty_batches import NonEmptyBatches, drop_empty_batches, fin
 MARKERS_FROM: Final = 11
 """The first version of Fetch whose clients all hide markers. The reader of kafka-go ends at version 10."""
 STORED_FORM_CLIENTS: Final = frozenset({"timesplit-backup", "timesplit-copy", "timesplit-load"})
-"""Timesplit's own commands get the empty batches. Those of released versions would count a marker as a record."""
+"""Timesplit's own commands get the empty batches, because they would count a marker as a record."""
 KAFKA_GO_CLIENT_SUFFIX: Final = "(github.com/segmentio/kafka-go)"
 """The end of kafka-go's default client id. Its `Conn` delivers even a hidden marker, so it waits before a final gap."""
 READS_MAX: Final = 16

@@ -3,11 +3,9 @@
 import json
 import random
 
-from raft.formats import CURRENT_RELEASE, Release
 from sharding.services.inserts import Duplicate, Inserts, Stored
 from sharding.topics.batch_builder import NewRecord, RecordColumns
 from tests.gateway.http.influx.test_endpoints import NOW_MS, NOW_NS, Agent
-from tests.sharding.cluster.test_format_version import MixedCluster
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.node_cluster import node_cluster, opened_node
 
@@ -81,17 +79,3 @@ async def test_the_node_setting_applies_only_to_ordinary_topics_that_are_created
             assert "deduplicate.ms" not in (await member.node.topic_admin.ensure_topic(name)).configs
         await Agent(member).create("explicit", {})
         assert member.node.topics.get("explicit").configs == {}
-
-
-async def test_the_node_setting_waits_for_format_10():
-    cluster = MixedCluster()
-    cluster._settings["deduplicate_ms"] = 600_000
-    cluster.releases[3] = Release("old", CURRENT_RELEASE.lowest, 9)
-    try:
-        await cluster.start(1, 2, 3)
-        assert (await cluster.node(1).topic_admin.ensure_topic("before")).configs == {}
-        await cluster.restart(3, CURRENT_RELEASE)
-        await cluster.until(lambda: cluster.node(1).shard_access.may_use(10))
-        assert (await cluster.node(1).topic_admin.ensure_topic("after")).configs == SETTING
-    finally:
-        await cluster.close()

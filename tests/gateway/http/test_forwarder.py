@@ -21,7 +21,6 @@ from sharding.access.interfaces import Mechanism, Operation, QuotaEntity, QuotaK
 from sharding.errors import InvalidRequestError, NotCoordinatorError, NotLeaderError, NotReplicatedHereError
 from tests.gateway.http.test_app import API, assert_problem
 from tests.gateway.http.test_authorization import ADMIN, BOB, make_secured_api
-from tests.gateway.http.test_redirects import OTHER
 from tests.sharding.access.samples import acl
 from tests.support.asgi import Client
 from tests.support.polling import until_true
@@ -31,7 +30,7 @@ KAFKA_RESPONSE = bytes(range(251)) * 2_000
 
 
 @asynccontextmanager
-async def three_nodes(data_format=8, **settings):
+async def three_nodes(**settings):
     """Yield the network and three fake nodes, of which the third is the leader. Bob may restore topic `t`."""
     async with RpcNetwork() as network:
         nodes = []
@@ -49,7 +48,7 @@ async def three_nodes(data_format=8, **settings):
                 settings=HttpSettings(body_budget_bytes=1_000, **settings),
                 http_metrics=node.metrics,
                 logins=AuthServices(audit=AuditLog(node.audited.append), now_ms=lambda: 100_000),
-                rpc=network.make_rpc(node_id, data_format=data_format),
+                rpc=network.make_rpc(node_id),
                 serve_kafka=AsyncMock(return_value=KAFKA_RESPONSE),
             )
             node.client = Client(app)
@@ -97,6 +96,28 @@ async def test_a_forwarded_body_in_parts_counts_once_towards_the_quota():
         assert (throttled.status, throttled.headers["retry-after"]) == (429, "20")
 
 
+async def test_a_seal_is_forwarded_to_the_leader_of_partition_0():
+    async with three_nodes() as (_, first, second, leader):
+        first.stream.rejection = NotLeaderError(3)
+        second.stream.rejection = NotLeaderError()
+        path = f"{API}/topics/t/splits/seal"
+        forwarded = await first.client.post(path, {}, authorization=ADMIN)
+        direct = await leader.client.post(path, {}, authorization=ADMIN)
+        assert (forwarded.status, forwarded.body) == (direct.status, direct.body)
+        assert forwarded.status < 300
+        assert_problem(await second.client.post(path, {}, authorization=ADMIN), 503, "not the leader")
+
+
+async def test_a_group_is_described_by_its_coordinator():
+    async with three_nodes() as (_, first, second, _):
+        first.groups.rejection = NotCoordinatorError()
+        first.coordinators.find_coordinator = lambda *_: second
+        path = f"{API}/groups/g"
+        forwarded = await first.client.get(path, authorization=ADMIN)
+        direct = await second.client.get(path, authorization=ADMIN)
+        assert (forwarded.status, forwarded.body) == (direct.status, direct.body)
+
+
 async def test_a_group_is_deleted_by_its_coordinator():
     async with three_nodes() as (_, first, second, _):
         first.groups.delete, second.groups.delete = AsyncMock(side_effect=NotCoordinatorError()), AsyncMock()
@@ -136,14 +157,6 @@ async def test_forwarded_requests_are_limited_and_keep_their_share_of_the_body_b
         assert ((await load(first)).status, first.metrics.body_bytes_buffered) == (429, len(b"batches"))
         released.set()
         assert [(await running).status, (await load(first)).status] == [204, 204]
-
-
-async def test_before_format_8_a_node_redirects_and_accepts_no_parts():
-    async with three_nodes(7) as (network, first, _, _):
-        first.others, first.load.side_effect = [OTHER], NotLeaderError(OTHER.node_id)
-        assert (await load(first)).status == 307
-        assert (await first.client.post(f"{API}/body-parts", b"a", authorization=BOB)).status == 501
-        assert network.frames[RpcFrameKind.REQUEST] == []
 
 
 async def test_a_client_chooses_the_node_whose_metrics_it_reads():

@@ -19,7 +19,6 @@ import timesplit
 from gateway.http import response_frames
 from gateway.http.listen_socket import get_socket_address, listen
 from gateway.http.server import HttpServer
-from sharding.runtime.rpc import Rpc
 from sharding.streams.as_of_tokens import make_write_token
 from tests.manual.repairs.site import run
 from tests.support.built_in_registry import RegistryClient, record_schema
@@ -265,17 +264,10 @@ def test_an_edge_delivers_more_than_the_body_limit(site, tmp_path):
     assert "truck" in site.run("sources synced")
 
 
-async def test_before_format_8_a_request_is_repeated_until_it_reaches_the_leader(tmp_path, monkeypatch):
-    async with time_nodes(tmp_path, has_listeners=True) as nodes:
-        await nodes.wait_for_leader(await nodes.create())
-        monkeypatch.setattr(Rpc, "may_send", lambda _, call: call.min_format < 8)
-        with run_nginx(tmp_path, [http for _, http in nodes.addresses.values()]) as (url, authority):
-            client = HttpClient(url, 60, Credentials(ca_file=str(authority.ca)))
-            for _ in range(2):
-                await asyncio.to_thread(client.request, "POST", "/api/v1/topics/t/splits/seal")
-            with pytest.raises(ProblemError, match="client_max_body_size"):
-                await asyncio.to_thread(client.request, "POST", "/api/v1/topics/t/records", body=Body(bytes(2 << 20)))
-    assert '" 307 ' in (tmp_path / "access.log").read_text()
+def test_a_body_above_the_limit_of_the_proxy_is_an_error_that_names_its_setting(site):
+    client = HttpClient(site.url, 60, Credentials(ca_file=site.ca))
+    with pytest.raises(ProblemError, match="client_max_body_size"):
+        client.request("POST", "/api/v1/topics/t/records", body=Body(bytes(2 << 20)))
 
 
 @asynccontextmanager

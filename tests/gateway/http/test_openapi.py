@@ -40,12 +40,6 @@ def test_the_document_lists_every_route_with_its_required_permission() -> None:
     assert {name: one["x-right"] for name, one in found.items()} == needed
 
 
-def test_routes_that_redirect_without_a_topic_in_their_path_document_it() -> None:
-    found = operations()
-    for name in "POST /groups/{group}/offsets", "DELETE /groups/{group}", "GET /sql", "POST /sql", "GET /apps":
-        assert "Location" in found[name.replace(" ", f" {API}")]["responses"]["307"]["headers"]
-
-
 def test_each_parameter_is_listed_once_and_has_a_description() -> None:
     for operation in operations().values():
         names = [one["name"] for one in operation["parameters"]]

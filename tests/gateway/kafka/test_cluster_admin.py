@@ -133,7 +133,7 @@ async def test_a_node_is_unregistered() -> None:
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])
-async def test_a_feature_has_the_level_that_all_nodes_support(version: int) -> None:
+async def test_an_update_is_accepted_only_for_the_current_level_of_a_feature(version: int) -> None:
     async with served() as listener:
         for name, level, code in (("group.version", 1, 0), ("group.version", 0, 95), ("metadata.version", 20, 95)):
             update = update_features.FeatureUpdateKey(name, level)

@@ -7,7 +7,6 @@ import pytest
 from gateway.kafka.dispatch import API_TABLE, ROUTES, SUPPORTED_VERSIONS
 from gateway.wire.apis import SUPPORTED_APIS
 from gateway.wire.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from gateway.wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from gateway.wire.messages.sasl_handshake import SaslHandshakeRequest
 from tests.support.kafka_listener import served
 from tests.support.raw_kafka import messages_of
@@ -61,18 +60,6 @@ async def test_api_versions_lists_the_table_with_produce_from_0() -> None:
             )
             features = {one.name: one.max_version_level for one in response.finalized_features}
             assert features == ({"group.version": 1, "transaction.version": 2} if version >= 3 else {})
-
-
-async def test_features_are_advertised_when_all_nodes_support_them() -> None:
-    async with served() as listener:
-        listener.node.has_transactions = False
-        client = await listener.connect()
-        response = await client.call("api_versions", 4, ApiVersionsRequest("raw", "1"))
-        assert isinstance(response, ApiVersionsResponse)
-        assert (list(response.supported_features), response.finalized_features_epoch) == ([], -1)
-        rejected = await client.call("init_producer_id", 4, InitProducerIdRequest("tx", 60_000))
-        assert isinstance(rejected, InitProducerIdResponse)
-        assert rejected.error_code == 15
 
 
 @pytest.mark.parametrize("software", [("", ""), ("raw", ""), ("", "1"), ("r w", "1"), ("-raw", "1"), ("raw", "1.")])

@@ -244,7 +244,7 @@ async def test_a_read_without_gaps_is_not_searched_for_them(tmp_path, monkeypatc
 
 @pytest.mark.parametrize("client_id", [connection.CLIENT_ID, topic_copy.CLIENT_ID, sender.CLIENT_ID])
 async def test_the_commands_of_timesplit_get_the_stored_batches(tmp_path, monkeypatch, client_id):
-    """The mirror of release 0.3 would take a marker for a diverged record, and a copy would miscount its progress."""
+    """A copy would take a marker for a record, and miscount its progress."""
     frame = raw_kafka.request_frame
     monkeypatch.setattr(raw_kafka, "request_frame", lambda *arguments: frame(*arguments, client_id))
     async with open_site(tmp_path) as site:

@@ -63,7 +63,6 @@ async def racks(cluster: NodeCluster | None = None, *, partitions: int = 1) -> A
     found = None
     try:
         await cluster.start(1, 2, 3)
-        await cluster.until(lambda: all(one.node.shard_access.may_use(7) for one in cluster.running))
         await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=partitions, replication_factor=3))
 
         def is_open(member: NodeInstance, index: int) -> bool:

@@ -64,17 +64,11 @@ async def test_metadata_waits_for_the_first_node_of_a_new_cluster_and_names_it_a
 
 
 @pytest.mark.parametrize("partition_count", [2, 60])
-@pytest.mark.parametrize(
-    ("has_remote_epochs", "expected"),
-    [(True, (ErrorCode.LEADER_NOT_AVAILABLE, -1, 0)), (False, (ErrorCode.NONE, 8, -1))],
-)
-async def test_a_leader_without_an_epoch_is_named_only_in_a_format_without_remote_epochs(
-    partition_count: int, has_remote_epochs: bool, expected: tuple[int, int, int]
-) -> None:
+async def test_a_leader_without_an_epoch_is_not_named(partition_count: int) -> None:
     async with served() as listener:
         node = listener.node
         node.add_topic("u", partition_count)
-        node.others, node.cluster.has_remote_epochs = OTHERS, has_remote_epochs
+        node.others = OTHERS
         node.partitions.get_leader = lambda _topic, _index: (8, -1, (8, 9))
         client = await listener.connect()
         for response in (
@@ -82,7 +76,8 @@ async def test_a_leader_without_an_epoch_is_named_only_in_a_format_without_remot
             await client.call("describe_topic_partitions", 0, DescribeTopicPartitionsRequest([TopicRequest("u")])),
         ):
             partitions = response.topics[0].partitions
-            assert {(one.error_code, one.leader_id, one.leader_epoch) for one in partitions} == {expected}
+            found = {(one.error_code, one.leader_id, one.leader_epoch) for one in partitions}
+            assert found == {(ErrorCode.LEADER_NOT_AVAILABLE, -1, 0)}
 
 
 async def test_a_leader_without_an_epoch_is_no_hint() -> None:

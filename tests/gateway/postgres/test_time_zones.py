@@ -5,7 +5,6 @@ from collections import Counter
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from itertools import product
-from unittest.mock import AsyncMock
 from zoneinfo import ZoneInfo
 
 import duckdb
@@ -168,7 +167,7 @@ async def test_the_dates_of_a_materialized_view_are_not_shifted(tmp_path):
             assert (await query(node, text.format(f"({name} AT TIME ZONE 'UTC')"), "America/Denver"))[0] == [(count,)]
 
 
-async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypatch):
+async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path):
     async with view_node(tmp_path) as node:
 
         async def create(name, text, zone="Europe/Berlin"):
@@ -195,9 +194,6 @@ async def test_a_materialized_view_keeps_its_zone_and_dialect(tmp_path, monkeypa
         with pytest.raises(InvalidQueryError, match="TIMESTAMPTZ"):
             await create("other", "SELECT _ts, _ts::date AS d FROM e")
         await create("quarters", windows.replace("date_trunc", "time_bucket").format("15 minutes"), "Asia/Kolkata")
-        monkeypatch.setattr(node.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
-        with pytest.raises(InvalidQueryError, match="data format"):
-            await create("other", windows.format("hour"))
         await create("other", windows.format("hour"), "UTC")
 
 

@@ -7,9 +7,7 @@ import pytest
 
 from gateway.registry import log, service
 from gateway.registry.writer_schemas import BuiltInSchemas
-from raft.formats import CURRENT_RELEASE, Release
 from raft.interfaces import NodeId
-from sharding.api.data_formats import REGISTRY_MIN_FORMAT
 from sharding.api.topics import NewTopic
 from sharding.errors import NotLeaderError
 from sharding.topics.schemas_topic import MANAGED_CONFIGS
@@ -149,16 +147,6 @@ async def test_a_node_without_a_replica_registers_and_decodes_and_calls_no_id_fo
         await cluster.start(1)
         await cluster.wait_for_leader("_schemas")
         assert [*map(await schemas.make_foreign_test(), (first, second, 1))] == [False, False, True]
-
-
-async def test_nothing_is_registered_before_the_data_format_allows_it():
-    async with node_cluster(3, release=Release("last", CURRENT_RELEASE.lowest, REGISTRY_MIN_FORMAT - 1)) as cluster:
-        client = connect(cluster)[2]
-        assert await client.get("/subjects") == []
-        response = await client.send("POST", "/subjects/a/versions", {"schema": '"int"'})
-        assert response.json()["error_code"] == 42205
-        assert f"data format {REGISTRY_MIN_FORMAT}" in response.json()["message"]
-        assert client.service.log.topic is None
 
 
 @pytest.mark.virtual_time

@@ -6,7 +6,6 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from raft.formats import CURRENT_RELEASE, Release
 from sharding.access.interfaces import CLUSTER_NAME, Mechanism, Operation, ResourceType
 from sharding.access.users import ITERATIONS_MIN, derive_credential
 from sharding.api.topics import NewTopic
@@ -320,31 +319,3 @@ async def test_validate_new_schemas_applies_by_subject_or_by_default():
         assert (
             await client.fail("POST", "/subjects/j/versions", {"schema": '{"type": 1}', "schemaType": "JSON"}) == 42201
         )
-
-
-async def test_validate_new_schemas_is_not_stored_during_an_upgrade():
-    async with node_cluster(1, release=Release("last", CURRENT_RELEASE.lowest, 7)) as cluster:
-        client, body = RegistryClient(cluster[1].assembly), {"validateNewSchemas": False}
-        assert "data format 8" in (await client.send("PUT", "/config", body)).json()["message"]
-        assert await client.call("PUT", "/config", body | {"compatibility": "FULL"}) == {"compatibility": "FULL"}
-        assert await client.get("/config") == {"compatibilityLevel": "FULL"}
-
-
-async def test_a_schema_that_older_nodes_cannot_parse_is_rejected_during_an_upgrade():
-    enum = {"type": "enum", "name": "E", "symbols": ["A"]}
-    cases = [
-        ("AVRO", LAX),
-        ("AVRO", json.dumps(enum | {"symbols": ["größer"]})),
-        ("AVRO", json.dumps(enum | {"default": None})),
-        ("PROTOBUF", 'syntax = "proto3"; import "missing.proto"; message M {}'),
-        ("JSON", '{"required": true}'),
-    ]
-    async with node_cluster(1, release=Release("last", CURRENT_RELEASE.lowest, 7)) as cluster:
-        client = RegistryClient(cluster[1].assembly)
-        await client.call("PUT", "/mode/imported", {"mode": "IMPORT"})
-        for kind, text in cases:
-            body = {"schema": text, "schemaType": kind}
-            assert await client.fail("POST", "/subjects/new/versions", body) == 42201
-            error = (await client.send("POST", "/subjects/imported/versions", body | {"id": 7})).json()
-            assert (error["error_code"], "data format 8" in error["message"]) == (42201, True)
-        assert await client.register("imported", V1, id=7) == 7

@@ -17,7 +17,6 @@ from gateway.http.app import build_app
 from gateway.http.influx import databases
 from gateway.http.influx.databases import NEW_TOPIC_CONFIGS
 from gateway.http.settings import HttpSettings
-from raft.formats import CURRENT_RELEASE, Release
 from sharding import errors
 from sharding.access.interfaces import CLUSTER_NAME, Mechanism, Operation, QuotaEntity, QuotaKey, ResourceType
 from sharding.access.users import ITERATIONS_MIN, derive_credential
@@ -29,7 +28,6 @@ from store.encoding.compression import Compression, compress
 from tests.gateway.http.test_authentication import FakeTokenChecker
 from tests.gateway.http.test_authorization import basic
 from tests.sharding.access.samples import acl
-from tests.sharding.cluster.test_format_version import MixedCluster
 from tests.support.asgi import AsgiResponse, Client
 from tests.support.backup_nodes import backup_nodes
 from tests.support.fake_clock import FakeClock
@@ -352,22 +350,6 @@ async def test_nodes_create_a_topic_once_and_report_a_lost_quorum_as_temporary()
         await cluster.crash(3)
         for name in ("t", "new"):
             assert "database not found" not in read_error(await agents[0].post(f"/write?db={name}", b"m v=1"), 503)
-
-
-@pytest.mark.virtual_time
-async def test_an_agent_keeps_its_points_until_the_last_node_is_upgraded() -> None:
-    cluster = MixedCluster()
-    cluster.releases[3] = Release("old", CURRENT_RELEASE.lowest, 6)
-    try:
-        await cluster.start(1, 2, 3)
-        agent = Agent(cluster[1])
-        assert "data format 7" in read_error(await agent.post("/write?db=t", b"m v=1 1"), 503)
-        assert agent.topic_names() == []
-        await cluster.restart(3, CURRENT_RELEASE)
-        await cluster.until(lambda: cluster.node(1).shard_access.may_use(7))
-        assert (await agent.post("/write?db=t", b"m v=1 1")).status == 204
-    finally:
-        await cluster.close()
 
 
 async def test_a_topic_that_is_being_restored_is_a_temporary_failure() -> None:

@@ -1,13 +1,12 @@
-"""The edge's routes of sync, on a real node: ACLs, the audit log, invalid requests and the rolling upgrade."""
+"""The edge's routes of sync, on a real node: ACLs, the audit log and invalid requests."""
 
 import json
 from contextlib import asynccontextmanager
 
 import pytest
 
-from raft.formats import Release
 from sharding.access.interfaces import ANONYMOUS, CLUSTER_NAME, Operation, ResourceType
-from tests.gateway.http.routes.test_sources import PLANT, Cloud
+from tests.gateway.http.routes.test_sources import Cloud
 from tests.gateway.http.test_app import API, assert_problem
 from tests.sharding.access.samples import acl
 from tests.support.stream_cluster import VALUE, stream_cluster
@@ -20,8 +19,8 @@ URL = "https://127.0.0.1:1"
 
 
 @asynccontextmanager
-async def open_edge(folder, **options):
-    async with stream_cluster(folder, 1, **options) as cluster:
+async def open_edge(folder):
+    async with stream_cluster(folder, 1) as cluster:
         await cluster.create("in")
         await restart_sync(cluster.node(1), SyncLink(lambda: None))
         yield Cloud(cluster)
@@ -93,13 +92,3 @@ async def test_invalid_requests_are_rejected_and_no_password_reaches_the_audit_l
         assert "secret" not in str(node.audit)
         assert_problem(await node.client.post(f"{SYNC}/wait", {"timeout_ms": 60_001}), 400, "timeout_ms")
         assert_problem(await node.client.request("DELETE", SYNC, query="discard_unsent=yes"), 400, "discard_unsent")
-
-
-async def test_neither_side_takes_part_until_all_nodes_are_upgraded(tmp_path):
-    async with open_edge(tmp_path, release=Release(lowest=3, highest=6)) as node:
-        for response in (await node.deliver(is_opening=True), await node.client.request("PUT", PLANT, [b"{}"])):
-            assert_problem(response, 503, "format 7")
-            assert response.headers["retry-after"] == "1"
-        rejected = await add(node)
-        assert (rejected.status, "format 7" in rejected.json()["detail"]) == (400, True)
-        assert (await node.client.get(f"{API}/sync")).json() == {"topics": []}

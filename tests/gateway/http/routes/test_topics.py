@@ -1,4 +1,4 @@
-"""A topic's description has its schema in the syntax of earlier releases, and the exact declarations separately."""
+"""A topic's description has its schema with plain types, and the exact declarations separately."""
 
 import httpx
 
