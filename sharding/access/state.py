@@ -2,7 +2,7 @@
 
 This is a `shard_state.Section` of the state machine of the metadata Raft group (group 0), next to the topic catalog.
 The commands in `sharding.cluster.access_commands` change it, and a rejected command returns its error instead of
-raising it. The section stays empty, and is omitted from checkpoints, until the cluster uses data format 6.
+raising it. An empty section is omitted from checkpoints.
 """
 
 from collections.abc import Mapping, Sequence

@@ -71,7 +71,7 @@ class PartitionState(msgspec.Struct, frozen=True):
     Queries and views hide records below `deleted_end`. `erasure_count` rises with every erasure. `is_compacted` means
     that compaction may have removed records above `log_start`. `tick` is the topic's last tick, in partition 0 only.
     `has_sources` and `has_destination` say whether the topic takes part in edge sync. On the leader of `leader_epoch`,
-    only records below `superseding_end` have made compaction remove earlier ones. Release 0.4 reports neither.
+    only records below `superseding_end` have made compaction remove earlier ones.
 
     `deletion_number` is the number of the topic's latest deletion of a time range in its ledger, or 0.
     `has_unrecorded_deletion` means that a deletion hides records of the partition that the ledger does not cover yet.

@@ -101,8 +101,7 @@ class BalanceStatus:
 class BalancerApi(Protocol):
     """The partition manager. Every node serves these calls.
 
-    The methods that change something raise NotLeaderError, ClosingError, or InvalidRequestError until all nodes are
-    upgraded.
+    The methods that change something raise NotLeaderError and ClosingError.
     """
 
     @property

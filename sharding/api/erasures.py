@@ -185,7 +185,7 @@ class ErasuresApi(Protocol):
         ...
 
     async def import_ledger(self, name: str, entries: Sequence[LedgerEntry], restored_from: Sequence[str] = ()) -> None:
-        """Add entries to a topic's ledger, without searching its records. This does nothing before data format 8."""
+        """Add entries to a topic's ledger, without searching its records."""
         ...
 
     async def adopt_erasures(self, topic_id: bytes, entries: Sequence[LedgerEntry], *, reaches_views: bool) -> None:

@@ -1,4 +1,4 @@
-"""The group offsets of mirrored topics with their origins, which `timesplit mirror` reads and changes. Data format 10.
+"""The group offsets of mirrored topics with their origins, which `timesplit mirror` reads and changes.
 
 The nodes only record origins and apply conditional changes. `timesplit.mirrors.offset_rules` decides the changes.
 """

@@ -1,4 +1,4 @@
-"""The values and operations through which `timesplit mirror` fills a topic from Apache Kafka. Data format 9."""
+"""The values and operations through which `timesplit mirror` fills a topic from Apache Kafka."""
 
 from collections.abc import Sequence
 from typing import Annotated, Final, Literal, Protocol
@@ -26,7 +26,7 @@ class MirrorRecord(msgspec.Struct, frozen=True):
 
     `since_ms` is the mirror's creation, or its last catch-up before the backup from which it was restored.
 
-    With `is_standby` (data format 11), the source is a topic of a primary, which also supplies the ticks and erasures.
+    With `is_standby`, the source is a topic of a primary, which also supplies the ticks and erasures.
     That topic's history has expired up to `expired_tick`. `promoted_tick` is the last tick that was copied.
     `was_synced` means that the source is delivered to a cloud, and `was_mirror` that it mirrors Kafka.
     `forced_promotion` is the state of the standby when it was promoted without a switch.
@@ -56,7 +56,7 @@ class MirrorState(msgspec.Struct, frozen=True):
 
 
 class MirrorProblem(msgspec.Struct, frozen=True):
-    """Why a mirror has stopped copying a topic. A catch-up after `since_ms` ends the problem. Data format 10.
+    """Why a mirror has stopped copying a topic. A catch-up after `since_ms` ends the problem.
 
     `is_copy_in_doubt` means that the source no longer has the copied records, so even final results may differ from it.
     """
@@ -76,7 +76,7 @@ class MirrorRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StandbyChanges(msgspec.Struct, frozen=True, array_like=True):
-    """The changes that take effect in the same log entry as the batches of a standby's load. Data format 11.
+    """The changes that take effect in the same log entry as the batches of a standby's load.
 
     `channels` has the changed positions of the partition's edges, as `encode_channels` returns them.
     """

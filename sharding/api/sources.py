@@ -111,8 +111,7 @@ class DeliveryResult:
 class SourcesApi(Protocol):
     """Any node serves these calls. They check no ACLs: the caller has.
 
-    All raise UnknownTopicError, InvalidRequestError, NotLeaderError and TimedOutError. Until all nodes support data
-    format 7, changes raise OverloadedError, after which edges retry.
+    All raise UnknownTopicError, InvalidRequestError, NotLeaderError and TimedOutError.
     """
 
     async def deliver(self, topic: str, source: str, principal: str, body: bytes) -> DeliveryResult:

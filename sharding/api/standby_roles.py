@@ -1,4 +1,4 @@
-"""Whether a cluster is a primary or a standby, as its catalog stores it. It needs data format 11."""
+"""Whether a cluster is a primary or a standby, as its catalog stores it."""
 
 from typing import Final
 

@@ -41,8 +41,8 @@ class TopicDiskUsage:
 class DiskDescription:
     """The disk space available to a node and its use. `state` is a `disk_rules.DiskState`.
 
-    `held` is empty unless the breakdown by topic was requested. `now_ms` is the node's clock at the time of the report,
-    or 0 if the node does not report it. `seal_bytes` (data format 9) of the free space are set aside for seals.
+    `held` is empty unless the breakdown by topic was requested. `now_ms` is the node's clock at the time of the report.
+    `seal_bytes` of the free space are set aside for seals.
     """
 
     node_id: int

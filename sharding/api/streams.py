@@ -312,10 +312,7 @@ class StreamApi(Protocol):
         ...
 
     async def bind_attributes(self, schema: Schema, keys: Collection[str]) -> Schema:
-        """Return `schema` with these attributes bound to the topic's writer schemas (`store.model.bindings`).
-
-        Other nodes can parse the result only with data format 8.
-        """
+        """Return `schema` with these attributes bound to the topic's writer schemas (`store.model.bindings`)."""
         ...
 
     async def propose(self, *, omits_metadata: bool = False) -> Proposal:
@@ -380,14 +377,14 @@ class StreamsApi(Protocol):
     def get(self, name: str) -> StreamApi:
         """Return the event-time query interface of a topic.
 
-        Raises UnknownTopicError, InvalidRequestError (for a view) or, before data format 7, NotReplicatedHereError.
+        Raises UnknownTopicError, or InvalidRequestError for a view.
         """
         ...
 
     async def set_lease(self, topic: Topic, lease_id: str, floor_ms: int | None) -> LeaseResult:
         """Keep a stream's watermark below `floor_ms` for `LEASE_MS`, or release the lease if that is None.
 
-        Raises PolicyViolationError before data format 8, NotLeaderError and TimedOutError.
+        Raises NotLeaderError and TimedOutError.
         """
         ...
 

@@ -50,7 +50,7 @@ def consists_of(grid: TimeGrid, inner: TimeGrid) -> bool:
 
 
 def is_same_grid(old: TimeGrid, new: TimeGrid) -> bool:
-    """Return whether a view can continue with a new grid. Release 0.3 omits a zone whose clocks no longer change."""
+    """Return whether a view can continue with a new grid. Grids of 0.3 omit a zone whose clocks no longer change."""
     adds_zone = bool(new.zone) and not old.zone
     return old == new or (adds_zone and consists_of(old, new) and consists_of(new, old))
 

@@ -1,7 +1,7 @@
 """The note in a materialized view's template that lists its widened inputs (docs/decisions/0136). Pure.
 
-The note is a line of JSON in a SQL comment, before the statement and after any time zone. Nodes of earlier releases
-therefore run the template unchanged, and it needs no data format.
+The note is a line of JSON in a SQL comment, before the statement and after any time zone. The template therefore runs
+unchanged.
 """
 
 import json

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from ..api.cluster import ClusterApi
-from ..api.partitions import ForwardingApi, PartitionsApi
+from ..api.partitions import PartitionsApi
 from ..api.topics import TopicsApi
 from ..api.transactions import ProducerIdsApi
 from ..cluster.shard_access import ShardAccess
@@ -23,8 +23,6 @@ class BufferingNode(Protocol):
     def topics(self) -> TopicsApi: ...
     @property
     def partitions(self) -> PartitionsApi: ...
-    @property
-    def forwarding(self) -> ForwardingApi: ...
     @property
     def producer_ids(self) -> ProducerIdsApi: ...
     @property

@@ -22,11 +22,9 @@ RESEND_FLUSH: Final = LeaderCall(
 async def send_to_leader(
     node: BufferingNode, call: LeaderCall[memoryview, object], topic: Topic, index: int, body: memoryview
 ) -> object:
-    """Return the leader's response, or False if its release has no buffers. Raises the errors of `call_leader`."""
+    """Return the leader's response. Raises the errors of `call_leader`."""
     rpc, request = node.shard_access.rpc, (topic.topic_id, index, body)
-    return await call_leader(
-        rpc, call, request, lambda: node.partitions.get_leader(topic, index)[0], if_not_served=False
-    )
+    return await call_leader(rpc, call, request, lambda: node.partitions.get_leader(topic, index)[0])
 
 
 def get_led_partition(node: BufferingNode, topic: Topic, index: int) -> tuple[Shard, Chain]:

@@ -73,9 +73,7 @@ class FlushResender:
         """
         listed = msgspec.msgpack.encode(known)
         body = memoryview(_LENGTH.pack(len(listed)) + listed + batch)
-        if not (response := await send_to_leader(self._node, RESEND_FLUSH, topic, index, body)):
-            with suppress(DuplicateSequenceError):
-                await self._node.forwarding.append(topic, index, memoryview(batch))
+        response = await send_to_leader(self._node, RESEND_FLUSH, topic, index, body)
         return msgspec.msgpack.decode(response, type=FlushConflict) if isinstance(response, bytes) else None
 
     async def is_committed(self, topic: Topic, index: int, batch: bytearray) -> bool:

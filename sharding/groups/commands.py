@@ -117,7 +117,7 @@ class ChangeConsumerGroup(StructCommand, frozen=True):
 
 
 class SweepGroups(StructCommand, frozen=True):
-    """Mark these groups as idle, or delete them if they were marked at or before `before_ms`. It needs data format 9.
+    """Mark these groups as idle, or delete them if they were marked at or before `before_ms`.
 
     A commit or a member that got into the log first saves its group. The result is that of `DeleteGroup`, by group id.
     """

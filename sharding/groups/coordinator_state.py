@@ -41,7 +41,7 @@ class PendingTxnOffsets(msgspec.Struct, array_like=True, frozen=True):
 
 
 class _GroupSlotSnapshot(msgspec.Struct, array_like=True, frozen=True):
-    """`idle_since_ms` has only the marked groups, and needs data format 9. `origins` needs format 10."""
+    """`idle_since_ms` has only the marked groups."""
 
     groups: tuple[SavedGroup, ...]
     offsets: tuple[_GroupOffsets, ...]

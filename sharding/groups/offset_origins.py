@@ -1,4 +1,4 @@
-"""The replicated origins of one slot's offsets in mirrored topics. They need data format 10.
+"""The replicated origins of one slot's offsets in mirrored topics.
 
 An origin outlives the deletion of its offset, so that the mirror does not copy that offset again. It is removed with
 its topic, and when its offset expires. An offset without an entry here has an unknown origin.

@@ -1,4 +1,4 @@
-"""Log commands that keep the origins of offsets in mirrored topics. They need data format 10.
+"""Log commands that keep the origins of offsets in mirrored topics.
 
 The ordinary commands update an origin that exists. Only the leader knows which topics are mirrors, so it appends
 `TrackOffsets` just before the first commit or deletion in such a partition.
@@ -82,7 +82,7 @@ class ForgetOrigins(StructCommand, frozen=True):
 
 
 class FollowOffsets(StructCommand, frozen=True):
-    """Give a standby's group the offsets of its primary, even if it has members here. Data format 11.
+    """Give a standby's group the offsets of its primary, even if it has members here.
 
     The offsets of the `removed` partitions are deleted. Those of the `released` ones stay, but lose their origins.
     """

@@ -11,7 +11,6 @@ from typing import Final, TypeVar
 from uuid import UUID
 
 from raft.interfaces import Buffer
-from raft.transport.rpc import NOT_SERVED
 
 from ..errors import (
     ClosingError,
@@ -57,7 +56,7 @@ def serve_leader(rpc: Rpc, call: LeaderCall[P, R], handler: Callable[[UUID, int,
     rpc.serve_with_caller(call, lambda _caller, request: handler(*request))
 
 
-async def call_leader(  # noqa: PLR0913 - the last three are optional
+async def call_leader(
     rpc: Rpc,
     call: LeaderCall[P, R],
     request: tuple[UUID, int, P],
@@ -65,11 +64,8 @@ async def call_leader(  # noqa: PLR0913 - the last three are optional
     *,
     timeout_ms: int | None = None,
     retry_s: float | None = None,
-    if_not_served: R | None = None,
 ) -> R:
     """Call a partition's leader. A call that is not idempotent is repeated only if it certainly had no effect.
-
-    `if_not_served` is returned, if given, when the leader's release lacks the call.
 
     Raises: NotLeaderError (nothing happened if `is_rejected` is set), TimedOutError, and the handler's errors.
     """
@@ -81,8 +77,6 @@ async def call_leader(  # noqa: PLR0913 - the last three are optional
             try:
                 return await rpc.call_node(leader if hint is None else hint, call, request, timeout_ms=timeout_ms)
             except CallFailedError as failure:
-                if failure.code == NOT_SERVED and if_not_served is not None:
-                    return if_not_served
                 raise _explain_failure(failure, request[1], is_idempotent=call.is_idempotent) from failure
         except (NotLeaderError, HandingOverError) as error:
             # A standalone node has no other leader to wait for.

@@ -14,7 +14,7 @@ from typing import Any, Generic, Protocol, TypeVar, cast
 from oscompat.directory_guard import DirectoryReplacedError
 from raft.configuration import Peer
 from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.formats import FIRST_ROLLING_FORMAT
+from raft.formats import CURRENT_RELEASE
 from raft.interfaces import Buffer, NodeId
 from raft.transport.rpc import NOT_SERVED, TOO_MANY_CALLS
 
@@ -51,8 +51,11 @@ class Call(Generic[Q, R]):
     """The declaration of an RPC. `kind` is its number on the wire, which is never reused for another purpose.
 
     `request` and `response` are codecs, or types that are sent as msgpack. Only an idempotent call is repeated after an
-    unknown outcome. The call is not sent before the cluster has `min_format`. A read-only node rejects it unless it
-    `allows_read_only`, because that node's state may be uncommitted and must not enter other nodes' results.
+    unknown outcome. A read-only node rejects a call unless it `allows_read_only`, because that node's state may be
+    uncommitted and must not enter other nodes' results.
+
+    A call that the previous release lacks has a `min_format`, and is not sent before the cluster uses that format.
+    By default, a call belongs to every data format that this release supports.
     """
 
     kind: int
@@ -61,7 +64,7 @@ class Call(Generic[Q, R]):
     _: KW_ONLY
     timeout_ms: int
     is_idempotent: bool
-    min_format: int = FIRST_ROLLING_FORMAT
+    min_format: int = CURRENT_RELEASE.lowest
     allows_read_only: bool = False
 
     @cached_property
@@ -130,7 +133,9 @@ class Rpc:
         return (lambda: None) if self._peers is None else self._peers.observe(on_up, on_down)
 
     def may_send(self, call: Call[Q, R]) -> bool:
-        return self._peers is not None and call.min_format <= max(FIRST_ROLLING_FORMAT, self._get_format())
+        # The format in use is lower only while this node starts. Its peers then support the lowest format already.
+        usable_format = max(CURRENT_RELEASE.lowest, self._get_format())
+        return self._peers is not None and call.min_format <= usable_format
 
     def serve(self, call: Call[Q, R], handler: Callable[[Q], Awaitable[R]], expected: ErrorTypes = ()) -> None:
         """Register a handler. Its ShardingError, RaftError or `expected` error goes to the caller; others are bugs."""

@@ -119,7 +119,7 @@ class GroupRpcs:
     async def describe(self, group_id: str) -> GroupOffsetsReport:
         """Return a group's description and offsets from its coordinator.
 
-        Raises ShardingError. NotCoordinatorError can also mean that the coordinator runs an older release.
+        Raises ShardingError.
         """
         try:
             return await _describe_locally(self._node.groups, group_id)

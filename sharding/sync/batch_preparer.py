@@ -74,7 +74,7 @@ class BatchPreparer:
         self._streams = streams
         self._cycles = cycles
         self._schemas = schemas
-        self.importer = SchemaImporter(schemas, access)
+        self.importer = SchemaImporter(schemas)
         self._limiter = anyio.CapacityLimiter(DECODING_THREADS)
         self._large_count = 0
 

@@ -125,7 +125,7 @@ def explain_unconfirmed_schemas(channel: OutboundChannel, destination: Destinati
 def explain_repeats(channel: OutboundChannel) -> str:
     if channel.divergence is None or channel.divergence.drops_repeats:
         return ""
-    return "A resume may store records twice, unless the cloud has been upgraded to data format 8."
+    return "A resume may store records twice, unless the cloud has been upgraded to release 0.2 or later."
 
 
 def add_backfill_warning(problem: SyncProblem) -> SyncProblem:

@@ -1,8 +1,7 @@
 """The attributes whose types CREATE MATERIALIZED VIEW has guessed (docs/decisions/0136). Does no I/O.
 
-The setting `schema.guessed` lists their keys. It is separate from the setting `schema`, which earlier releases parse.
-An attribute stays in the list until the user declares or drops it. `schema.guessed.summed` lists those that views sum,
-and `schema.guessed.widened` those that have become doubles.
+The setting `schema.guessed` lists their keys. An attribute stays in the list until the user declares or drops it.
+`schema.guessed.summed` lists those that views sum, and `schema.guessed.widened` those that have become doubles.
 """
 
 from collections.abc import Collection, Mapping

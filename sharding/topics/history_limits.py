@@ -16,7 +16,7 @@ from .configs import DEFERRED_RETENTION, HISTORY_RETENTION, get_config, get_int_
 HOLD_MS: Final = 72 * 3_600_000
 UNLIMITED: Final = -1
 FOLLOWS_RECORDS: Final = -3
-"""The `history.retention.ms` that follows `retention.ms` even if the topic does not set that. It needs format 9."""
+"""The `history.retention.ms` that follows `retention.ms` even if the topic does not set that."""
 HISTORY_SETTINGS: Final = ("history.retention.ms", "history.retention.bytes")
 
 Limits = tuple[int, int]

@@ -193,7 +193,7 @@ async def test_a_backlog_does_not_bring_an_erased_key_back_under_a_new_id(mode):
 async def test_invalid_schemas_digests_and_references_are_rejected():
     async with open_sides(sync_schemas="replace") as (edge, cloud, _, in_cloud):
         node, bundle = cloud.node(1), (BundledSchema("AVRO", "{"),)
-        importer = SchemaImporter(node.time.schemas, node.shard_access)
+        importer = SchemaImporter(node.time.schemas)
         for digest, error in ((compute_bundle_digest(bundle), InvalidRecordError), (b"", InvalidRequestError)):
             with pytest.raises(error):
                 await importer.translate(node.topics.get("t"), [SentSchema(1, False, digest, bundle)])
