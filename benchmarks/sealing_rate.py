@@ -108,7 +108,7 @@ def keeps_up(checkout: Path, rate: float, args: argparse.Namespace) -> bool:
                 time.sleep(SAMPLE_S)
                 if passed_s > seconds * 2 / 3:
                     is_sealed = is_sealed or not read_counts(node).closed_count
-                    is_indexed = is_indexed or node.metric("timesplit_live_lag") < rate
+                    is_indexed = is_indexed or node.metric("timesplit_live_lag_records") < rate
             return is_sealed and is_indexed and read_counts(node).count > 0.95 * rate * seconds
 
 

@@ -178,7 +178,7 @@ def test_wheel_and_sdist_contain_every_file(paths: list[str], built: BuildArtifa
     moved = {path if path.startswith("timesplit/") else f"timesplit/{path}" for path in packaged | manual}
     installed = {name for name in built.contents(built.wheel) if ".dist-info/" not in name}
     c_sources = {path for path in moved if path.startswith("timesplit/store/native/")}
-    assert installed - {KERNEL} == moved - {"timesplit/bare_cep.py"} - c_sources | {"cep.py"}
+    assert installed - {KERNEL} == moved - c_sources
 
 
 def test_the_wheel_has_the_compiled_kernel(built: BuildArtifacts) -> None:
@@ -454,7 +454,7 @@ def test_a_build_deletes_only_its_own_output(clone: Path, tmp_path: Path, monkey
     (library / "store").mkdir(parents=True)
     (library / "mine.txt").write_text("of somebody else")
     run(sys.executable, "setup.py", "--quiet", "build", "--build-lib", library, folder=sources)
-    assert {path.name for path in library.iterdir()} == {"mine.txt", "timesplit", "cep.py"}
+    assert {path.name for path in library.iterdir()} == {"mine.txt", "timesplit"}
     with pytest.raises(AssertionError, match="is the source folder"):
         run(sys.executable, "setup.py", "--quiet", "build", "--build-lib", ".", folder=sources)
     assert (sources / "store" / "records" / "batches.py").is_file()
@@ -558,17 +558,6 @@ def test_a_checkout_node_and_an_installed_node_form_a_cluster(python: Path, fold
                 node.post_json("/api/v1/topics", {"name": "t"})
             sealed = run(python, "-m", "timesplit", "splits", "t", "--seal", "--http", node.http, folder=folder)
             assert "historic" in sealed
-
-
-def test_import_cep_gives_our_package_unless_the_user_has_one(python: Path, tmp_path: Path) -> None:
-    ours = "import cep, timesplit; assert cep.PlanError is timesplit.cep.PlanError; print(*dir(cep))"
-    assert "merge" in run(python, "-c", ours, folder=tmp_path).split()
-    # A project installed in development mode comes after site-packages on sys.path.
-    (tmp_path / "project" / "cep").mkdir(parents=True)
-    (tmp_path / "project" / "cep" / "__init__.py").write_text("from .codes import MINE")
-    (tmp_path / "project" / "cep" / "codes.py").write_text("MINE = 'theirs'")
-    theirs = "import sys; sys.path.append('project'); import cep, cep.codes, timesplit; print(cep.MINE, timesplit.cep)"
-    assert run(python, "-c", theirs, folder=tmp_path).startswith("theirs <module 'timesplit.cep'")
 
 
 def test_a_checkout_reports_which_user_module_shadows_a_layer(folder: Path) -> None:

@@ -212,7 +212,7 @@ def render_errors(module: ModuleType) -> str:
         known = [base for base in error.__mro__[1:] if base.__name__ in module.__all__ or base.__module__ == "builtins"]
         nearest = [base for base in known if not any(base in other.__mro__[1:] for other in known)]
         assert error.__doc__, f"{name} needs a docstring"
-        meaning = error.__doc__.splitlines()[0] if name == error.__name__ else f"An alias of `{error.__name__}`."
+        meaning = error.__doc__.splitlines()[0]
         rows.append(f"| `{name}` | {', '.join(f'`{base.__name__}`' for base in nearest)} | {meaning} |")
     return "\n".join(rows)
 

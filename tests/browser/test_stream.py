@@ -13,7 +13,6 @@ from tests.support.server_process import NodeProcess
 
 from .conftest import Open
 from .pointer import get_box, press
-from .sample_node import BEGIN_MS
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
 
@@ -369,14 +368,6 @@ def test_an_error_of_the_api_is_shown_and_goes_away(page: Page) -> None:
     page.evaluate("() => { window.fetch = window.real; }")
     refresh(page)
     page.wait_for_selector("#problem", state="hidden")
-
-
-def test_links_of_the_first_console_version_still_work(open_page: Open) -> None:
-    begin, end = BEGIN_MS, BEGIN_MS + 3_600_000
-    page = open_page(f"#topic=trades&show=qty&per=15m&range={begin}-{end}")
-    page.wait_for_function("() => document.querySelector('.exact')?.textContent.includes('09:30:00 \\u2013 10:30:00')")
-    assert page.locator("#own label", has_text="show").locator("select").input_value() == "qty"
-    assert page.locator("#own label", has_text="per").locator("select").input_value() == "15m"
 
 
 def test_on_a_phone_topics_are_chosen_from_a_list(page: Page) -> None:

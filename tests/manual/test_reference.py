@@ -21,10 +21,7 @@ from tests.support.polling import wait_until
 from tests.support.s3_servers import ServedBucket
 from tests.support.server_process import NodeProcess
 from timesplit.config.settings import Settings, get_setting_spec
-from timesplit.observability.legacy_metrics import LEGACY_NAMES
 from timesplit.observability.standby_metrics import collect_standby_metrics
-
-FORMER_NAMES = {one.name for one in LEGACY_NAMES.values()}
 
 
 def read_page(name: str) -> str:
@@ -90,10 +87,6 @@ def read_metric_labels() -> dict[str, str]:
     return {name: " ".join(labels) for name, *labels in series}
 
 
-def is_current(family: Metric) -> bool:
-    return family.name.removeprefix("timesplit_") not in FORMER_NAMES
-
-
 def names_and_labels(family: Metric) -> Iterator[tuple[str, str]]:
     """Yield each metric name with its label names. A histogram has a single name."""
     for one in family.samples:
@@ -151,15 +144,9 @@ def test_every_exported_metric_is_documented(tmp_path: Path, moto_bucket: Served
     ours = {
         name: label for family in families for name, label in names_and_labels(family) if name.startswith("timesplit_")
     }
-    former = {name for name in ours if name.removeprefix("timesplit_").removesuffix("_total") in FORMER_NAMES}
-    assert len(former) == len(FORMER_NAMES), "former metric names must still be exported"
-    deprecated = {row[0]: row[1] for row in rows(read_section("metrics.md", "## Deprecated metric names"))}
-    assert deprecated.keys() == former
-    assert set(deprecated.values()) <= ours.keys() - former
     assert not [name for name in ours if "standby" in name], "the node is a primary"
-    current = {name: label for name, label in ours.items() if name not in former}
-    assert read_metric_labels() == current | list_standby_metrics()
-    assert [one for family in families if is_current(family) for one in lint_metric(family)] == []
+    assert read_metric_labels() == ours | list_standby_metrics()
+    assert [one for family in families for one in lint_metric(family)] == []
     strict = [family.name for family in openmetrics_families(openmetrics)]
     assert sorted(strict) == sorted(family.name for family in families)
     not_json = [one.value for one in samples if one.name == "timesplit_values_not_json_total"]

@@ -40,11 +40,6 @@ def test_every_error_that_the_database_names_can_be_caught_by_a_public_name() ->
     assert named <= set(timesplit.errors.__all__)
 
 
-def test_question_error_is_an_alias_of_invalid_argument_error() -> None:
-    assert timesplit.errors.QuestionError is timesplit.errors.InvalidArgumentError
-    assert {"QuestionError", "InvalidArgumentError"} <= set(timesplit.errors.__all__)
-
-
 def test_the_package_exports_its_version() -> None:
     assert re.match(r"\d+\.\d+\.\d+", timesplit.__version__)
 

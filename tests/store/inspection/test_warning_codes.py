@@ -5,7 +5,7 @@ from pathlib import Path
 
 import msgspec
 
-from store.inspection.topic_warnings import UNSPECIFIED, TopicWarning, make_warning
+from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 
 ROOT = Path(__file__).parents[3]
@@ -30,8 +30,7 @@ def test_a_released_code_keeps_its_name_and_its_problem():
     assert set(RELEASED.read_text(encoding="utf-8").splitlines()) - present == set()
 
 
-def test_a_warning_is_decoded_without_a_code_and_with_an_unknown_one():
+def test_a_warning_is_decoded_with_an_unknown_code():
     fields = msgspec.to_builtins(make_warning(WarningCode.VIEW_BLOCKED, topic="v", cause="", message=""))
-    assert fields.pop("code") == "view_blocked"
-    assert msgspec.convert(fields, TopicWarning).code == UNSPECIFIED
+    assert fields["code"] == "view_blocked"
     assert msgspec.convert({**fields, "code": "of_a_later_release"}, TopicWarning).problem == "blocked"

@@ -59,10 +59,10 @@ def test_a_cluster_accepts_renewed_certificates_and_rejects_nodes_without_one(
     cluster.start()
     cluster.nodes[1].post_json("/api/v1/topics", TOPIC)
     wait_until(lambda: all(links(node) == {"yes": 2, "no": 0} for node in cluster.nodes.values()), what="all links")
-    assert 729 < cluster.nodes[2].metric("timesplit_peer_certificate_days") < 730
+    assert 729 < cluster.nodes[2].metric("timesplit_peer_certificate_remaining_seconds") / 86_400 < 730
 
     run("cluster", "certificate", keys, "2", "--days", "400")
-    assert 399 < cluster.nodes[2].metric("timesplit_peer_certificate_days") < 400
+    assert 399 < cluster.nodes[2].metric("timesplit_peer_certificate_remaining_seconds") / 86_400 < 400
     assert cluster.nodes[2].stop() == 0
     cluster.start(2)
     wait_until(lambda: is_healthy(cluster), what="the node with a renewed certificate is back")
