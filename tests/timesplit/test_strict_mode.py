@@ -293,8 +293,8 @@ def test_unavailable_data_is_an_error(gap):
 
 
 @pytest.mark.parametrize(("problem", "affects_result"), [("sparse", False), ("mistyped", True)])
-def test_a_warning_from_a_node_of_the_last_release_gets_the_flag(problem, affects_result):
-    sent = dict.fromkeys(("topic", "cause", "message"), "") | dict.fromkeys(
+def test_a_warning_affects_the_result_unless_its_attribute_is_only_sparse(problem, affects_result):
+    sent = dict.fromkeys(("topic", "code", "cause", "message"), "") | dict.fromkeys(
         ("count", "total", "partition", "offset"), 0
     )
     found = msgspec.msgpack.decode(msgspec.msgpack.encode({**sent, "problem": problem}), type=TopicWarning)
