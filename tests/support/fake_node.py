@@ -515,9 +515,6 @@ class FakeForwarding(FakeService):
 class FakeTopicAdmin(FakeService):
     auto_creates_topics = True
 
-    async def supports_text_numbers(self) -> bool:
-        return True
-
     async def ensure_topic(self, name: str) -> Topic:
         if not self.auto_creates_topics:
             raise UnknownTopicError(name)
@@ -732,6 +729,7 @@ class FakeStorage(FakeService):
 
 class FakeCluster(FakeService):
     controller_id = 7
+
     def nodes(self) -> list[NodeAddress]:
         own = NodeAddress(
             node_id=7, host="127.0.0.1", kafka_port=self._node.port, http_port=1, endpoints=self._node.endpoints
