@@ -13,7 +13,6 @@ from unittest.mock import patch
 import click
 from click.testing import CliRunner, Result
 
-from sharding.api.data_formats import RESTORE_MIN_FORMAT
 from sharding.api.partitions import PartitionApi
 from sharding.packs import compactor as pack_rewriting
 from sharding.packs import retention
@@ -155,10 +154,6 @@ async def backup_nodes(folder: Path, size: int = 1, **settings: object) -> Async
     ):
         await nodes.start(*range(1, size + 1))
         try:
-            await nodes.until(
-                lambda: all(member.node.shard_access.may_use(RESTORE_MIN_FORMAT) for member in nodes.running),
-                what="format 7",
-            )
             yield nodes
         finally:
             await nodes.close()

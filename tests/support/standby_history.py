@@ -6,7 +6,6 @@ from pathlib import Path
 
 import msgspec
 
-from sharding.api.data_formats import STANDBY_MIN_FORMAT
 from sharding.api.topics import NewTopic, Topic
 from sharding.standbys.memos import Memo
 from sharding.streams.local_topics import LocalTopic
@@ -37,8 +36,6 @@ async def history_pair(
         return backup_nodes(folder / name, size, seed=ord(name), components=components, remote=remote)
 
     async with open_side("a", sizes[0], a) as first, open_side("b", sizes[1], b) as second:
-        members = [*first.running, *second.running]
-        await first.until(lambda: all(one.node.shard_access.may_use(STANDBY_MIN_FORMAT) for one in members))
         yield StandbyPair(first, second)
 
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 from click.testing import CliRunner, Result
 
-from sharding.api.data_formats import STANDBY_MIN_FORMAT
 from sharding.api.standbys import FollowMode, RoundReport, StandbyStatus
 from sharding.cluster.view_names import view_name
 from sharding.topics.configs import is_view_enabled
@@ -121,6 +120,4 @@ async def standby_pair(folder: Path, sizes: tuple[int, int] = (1, 1), **settings
         backup_nodes(folder / "a", sizes[0], seed=1, components={"cluster_id": "a"}, **settings) as a,
         backup_nodes(folder / "b", sizes[1], seed=2, components={"cluster_id": "b"}, **settings) as b,
     ):
-        members = [*a.running, *b.running]
-        await a.until(lambda: all(one.node.shard_access.may_use(STANDBY_MIN_FORMAT) for one in members), what="format")
         yield StandbyPair(a, b)

@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from sharding.api.data_formats import TRANSACTIONS_MIN_FORMAT
 from sharding.api.partitions import AbortedRange, AppendResult, FetchResult, PartitionApi, TxnMembership
 from sharding.api.topics import Topic
 from sharding.api.transactions import ProducerIdentity
@@ -11,7 +10,6 @@ from sharding.node import Node
 from store.model.events import Record
 from store.records.batches import CONTROL, TRANSACTIONAL, Producer, decode_records, split_batches
 from tests.support.partitions import append
-from tests.support.polling import until_true
 
 
 class TransactionalProducer:
@@ -24,9 +22,6 @@ class TransactionalProducer:
         self._sequences: Counter[tuple[bytes, int]] = Counter()
 
     async def init(self, timeout_ms: int = 60_000, expected: ProducerIdentity | None = None) -> ProducerIdentity:
-        await until_true(
-            lambda: self.node.shard_access.may_use(TRANSACTIONS_MIN_FORMAT), what="transactions are enabled"
-        )
         self._set_identity(await self.node.transactions.init(self.name, timeout_ms, expected))
         return self.identity
 

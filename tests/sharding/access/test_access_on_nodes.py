@@ -1,10 +1,8 @@
-"""Users, ACLs and quotas in a cluster: replication, restarts, and activation after a rolling upgrade."""
+"""Users, ACLs and quotas in a cluster: replication and restarts."""
 
 import pytest
 
-from raft.formats import CURRENT_RELEASE, Release
 from sharding.access.interfaces import (
-    ANONYMOUS,
     AclFilter,
     Mechanism,
     Operation,
@@ -15,10 +13,8 @@ from sharding.access.interfaces import (
     ResourceType,
 )
 from sharding.access.users import derive_credential
-from sharding.api.data_formats import ACCESS_MIN_FORMAT
-from sharding.errors import InvalidRequestError, TopicForbiddenError, UnknownUserError
+from sharding.errors import TopicForbiddenError, UnknownUserError
 from tests.sharding.access.samples import acl
-from tests.sharding.cluster.test_format_version import MixedCluster
 from tests.support.node_cluster import node_cluster
 
 SHA_256 = Mechanism.SCRAM_SHA_256
@@ -28,7 +24,6 @@ ALICE, BOB = (Requester(Principal(name), "10.0.0.1") for name in ("alice", "bob"
 @pytest.mark.virtual_time
 async def test_access_changes_reach_all_nodes_and_survive_a_restart() -> None:
     async with node_cluster(3) as cluster:
-        await cluster.until(lambda: all(one.node.shard_access.may_use(ACCESS_MIN_FORMAT) for one in cluster.running))
         for node_id in (1, 2, 3):
             access = cluster.node(node_id).access
             await access.add_acls([acl("User:alice", name=f"t{node_id}")])
@@ -69,21 +64,3 @@ async def test_access_changes_reach_all_nodes_and_survive_a_restart() -> None:
         # A view is authorized with the ACLs of its topic.
         assert access.is_allowed(ALICE, Operation.READ, ResourceType.TOPIC, "t2.__time")
         assert not access.is_allowed(BOB, Operation.READ, ResourceType.TOPIC, "t2.__time")
-
-
-@pytest.mark.virtual_time
-async def test_acls_can_be_added_once_the_last_node_is_upgraded() -> None:
-    cluster = MixedCluster()
-    cluster.releases[3] = Release("old", CURRENT_RELEASE.lowest, ACCESS_MIN_FORMAT - 1)
-    try:
-        await cluster.start(1, 2, 3)
-        access = cluster.node(1).access
-        with pytest.raises(InvalidRequestError, match="all nodes are upgraded"):
-            await access.add_acls([acl()])
-        assert access.is_allowed(Requester(ANONYMOUS, ""), Operation.WRITE, ResourceType.TOPIC, "t")
-        await cluster.restart(3, CURRENT_RELEASE)
-        await cluster.until(lambda: cluster.node(1).shard_access.may_use(ACCESS_MIN_FORMAT))
-        await access.add_acls([acl()])
-        await cluster.until(lambda: cluster.node(3).access.has_acls)
-    finally:
-        await cluster.close()

@@ -66,7 +66,6 @@ def test_the_same_commands_give_the_same_snapshot(commands: list[StructCommand],
 
 
 def test_an_empty_state_is_left_out_of_a_checkpoint() -> None:
-    """This lets a release without access control open the checkpoint."""
     state = AccessState()
     assert state.snapshot() == b""
     state.add_acls([acl()])

@@ -28,5 +28,4 @@ def test_every_listed_feature_is_checked_somewhere():
 def test_the_features_are_in_the_order_of_their_formats_which_this_release_supports():
     numbers = list(FEATURES.values())
     assert numbers == sorted(numbers)
-    assert CURRENT_RELEASE.lowest < numbers[0]
     assert numbers[-1] <= CURRENT_RELEASE.highest

@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from sharding.api.data_formats import CUT_MIN_FORMAT
 from sharding.api.groups import CommittedOffset
 from sharding.api.partitions import TxnMembership
 from sharding.api.topics import NewTopic
@@ -50,7 +49,6 @@ async def transact(cluster: NodeCluster, number: int) -> None:
 async def transacted_cluster():
     async with node_cluster(3, shards_per_node=1, balance_ms=0) as cluster:
         await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=len(PARTITIONS)))
-        await cluster.until(lambda: all(one.node.shard_access.may_use(CUT_MIN_FORMAT) for one in cluster.running))
         await cluster.until_settled()
         await transact(cluster, 1)
         yield cluster

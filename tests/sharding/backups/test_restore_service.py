@@ -7,7 +7,6 @@ import pytest
 from sharding.api.backups import Origin, TickRecord
 from sharding.api.topics import NewTopic
 from sharding.backups.batches import BATCHES_MAX, cover_offsets
-from sharding.cluster.format_version import FormatVersion
 from sharding.errors import InvalidConfigError, InvalidRecordError, InvalidRequestError, OffsetNotAvailableError
 from sharding.shards.commands.erase import Erase
 from store.errors import CorruptBatchError
@@ -128,16 +127,3 @@ async def test_an_origin_and_the_erasure_count_survive_a_restart(tmp_path: Path)
         starts = [served.view(topic, kind).log_start for kind in (ViewKind.TIME, ViewKind.LATE, ViewKind.TICKS)]
         assert starts == [6, 2, 40]
         assert (await served.node.backups.read_partition_state("t", 0)).erasure_count == 1
-
-
-async def test_a_restore_waits_for_data_format_7(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def has_begun(_: FormatVersion, number: int) -> bool:
-        return number < 7
-
-    async with time_node(tmp_path, FakeClock()) as served:
-        await served.create()
-        monkeypatch.setattr(FormatVersion, "wait_for_format", has_begun)
-        with pytest.raises(InvalidConfigError, match="format 7"):
-            await served.create("new", restoring="true")
-        with pytest.raises(InvalidConfigError, match="format 7"):
-            await served.node.topic_admin.set_topic_configs("t", {"restoring": "true"})

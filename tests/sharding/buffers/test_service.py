@@ -16,8 +16,6 @@ from raft.interfaces import NodeId
 from sharding.api.buffers import Flushed
 from sharding.api.topics import NewTopic, Topic
 from sharding.buffers import dirty_marker as notice
-from sharding.buffers.flush import FLUSH_BUFFERS
-from sharding.buffers.leader_rpc import BUFFER_BATCH, RESEND_FLUSH
 from sharding.errors import (
     InvalidRecordError,
     InvalidTimestampError,
@@ -193,17 +191,6 @@ async def test_any_node_accepts_the_request_and_only_the_leader_buffers() -> Non
         assert times(cluster) == [7, 8, 9]
 
 
-async def test_a_leader_of_a_release_without_buffers_stores_durably() -> None:
-    async with node_cluster() as cluster:
-        topic = await create(cluster)
-        leader = cluster.leader("t")
-        for kind in (BUFFER_BATCH.kind, RESEND_FLUSH.kind, FLUSH_BUFFERS.kind):
-            del leader.peers._served[kind]
-        other = other_than(cluster, leader)
-        assert await insert(other, [NewRecord(b"v")]) == [Stored(0, 0)]
-        assert await other.node.buffers.flush(topic.topic_id) == Flushed(0, [])
-
-
 async def test_full_buffer_delays_a_batch_and_then_rejects_it() -> None:
     async with node_cluster() as cluster:
         topic = await create(cluster, buffer_bytes="1")
@@ -231,11 +218,8 @@ async def test_a_node_whose_buffers_are_full_flushes_before_their_deadline() -> 
         assert times(cluster) == [1, 2, 3, 4]
 
 
-@pytest.mark.parametrize("has_next_leader_the_call", [True, False])
 @pytest.mark.parametrize("were_flushes_replicated", [True, False])
-async def test_deposed_leader_forwards_its_buffer_without_duplicates(
-    were_flushes_replicated: bool, has_next_leader_the_call: bool
-) -> None:
+async def test_deposed_leader_forwards_its_buffer_without_duplicates(were_flushes_replicated: bool) -> None:
     async with node_cluster() as cluster:
         topic = await create(cluster, buffer_ms="10")
         old = cluster.leader("t")
@@ -245,8 +229,6 @@ async def test_deposed_leader_forwards_its_buffer_without_duplicates(
             cluster.network.hold(other.node_id, old.node_id)
             if not were_flushes_replicated:
                 cluster.network.cut(old.node_id, other.node_id)
-            if not has_next_leader_the_call:
-                del other.peers._served[RESEND_FLUSH.kind]
         # Use more flushes than the batches that a partition remembers per producer.
         for time_ms in range(1, 9):
             await asyncio.sleep(0.015)
@@ -319,27 +301,7 @@ async def test_node_that_stops_without_a_majority_logs_the_loss(caplog: pytest.L
         assert "2 buffered records of topic t are lost: the node is stopping" in caplog.text
 
 
-async def test_flushing_continues_after_a_leader_without_buffers_rejected_a_flush() -> None:
-    async with node_cluster() as cluster:
-        topic = await create(cluster, buffer_ms="10", late_policy="reject")
-        old = cluster.leader("t")
-        await buffer(old, 1)
-        await old.node.buffers.flush(topic.topic_id)
-        cluster.network.isolate(old.node_id)
-        await buffer(old, 10)
-        new = await depose(cluster, old)
-        del new.peers._served[RESEND_FLUSH.kind]
-        await shard_of(new).submit(Fence(topic.topic_id.bytes, 0, 1, 10))
-        cluster.network.rejoin(old.node_id)
-        assert (await old.node.buffers.flush(topic.topic_id)).lost_records == 1
-        await shard_of(new).transfer(NodeId(old.node_id))
-        await buffer(old, 20)
-        await old.node.buffers.flush(topic.topic_id)
-        assert times(cluster) == [1, 20]
-        assert len(old.partition("t").producers()) == 2
-
-
-async def test_rejection_of_an_already_stored_flush_causes_no_loss_or_duplicates() -> None:
+async def test_a_fence_above_an_already_stored_flush_causes_no_loss_or_duplicates() -> None:
     async with node_cluster() as cluster:
         topic = await create(cluster, buffer_ms="10", late_policy="reject")
         old = cluster.leader("t")
@@ -348,12 +310,10 @@ async def test_rejection_of_an_already_stored_flush_causes_no_loss_or_duplicates
         others = [one for one in cluster.running if one is not old]
         for other in others:
             cluster.network.hold(other.node_id, old.node_id)
-            del other.peers._served[RESEND_FLUSH.kind]
         for time_ms in (10, 20):
             await buffer(old, time_ms)
             await asyncio.sleep(0.015)
         new = await depose(cluster, old)
-        # A leader of a release without buffers checks timestamps before sequence numbers.
         await shard_of(new).submit(Fence(topic.topic_id.bytes, 0, 1, 10))
         for other in others:
             cluster.network.release(other.node_id, old.node_id)

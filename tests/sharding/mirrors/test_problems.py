@@ -83,12 +83,10 @@ async def test_a_problem_is_ignored_while_another_client_keeps_the_topic_up_to_d
         assert summarize(await find_warnings(node, "t")) == STOPPED
 
 
-async def test_a_problem_is_stored_only_for_the_same_copy_and_with_data_format_10(monkeypatch):
+async def test_a_problem_is_stored_only_for_the_same_copy():
     async with node_cluster(1) as cluster:
         node, _ = cluster.node(1), await follow(cluster)
         await node.mirrors.report_problem("t", uuid4(), MirrorProblem("Why.", node.now_ms()))
-        monkeypatch.setattr(node.shard_access, "may_use", lambda number: number < 10)
-        await report(node, "t")
         assert node.catalog.mirror_problems == {}
 
 

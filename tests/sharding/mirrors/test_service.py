@@ -2,14 +2,12 @@
 
 import asyncio
 from random import Random
-from unittest.mock import AsyncMock
 
 import anyio
 import pytest
 
 from sharding.api.mirrors import MirrorLoad, MirrorMark, MirrorRequest
-from sharding.cluster.format_version import FormatVersion
-from sharding.errors import InvalidConfigError, InvalidRequestError, InvalidTopicError, TopicExistsError
+from sharding.errors import InvalidConfigError, InvalidTopicError, TopicExistsError
 from sharding.streams.watermark_timekeeper import TickRequest
 from sharding.topics.batch_validation import check_producible
 from store.model.events import Record
@@ -132,13 +130,6 @@ async def test_the_watermark_follows_only_the_marks_also_after_a_leader_change()
         assert all(one.node.catalog.caught_up_ms == {topic_id.bytes: read_ms} for one in cluster.running)
         await send(cluster, MirrorMark(topic_id, later_ms := now_ms()), MirrorMark(topic_id, read_ms, floor_ms=0))
         assert read_ms < await read_watermark(cluster, 8) <= later_ms - 3_000
-
-
-async def test_a_mirror_needs_data_format_9(monkeypatch):
-    async with node_cluster(1) as cluster:
-        monkeypatch.setattr(FormatVersion, "wait_for_format", AsyncMock(side_effect=lambda number: number < 9))
-        with pytest.raises(InvalidRequestError, match="9"):
-            await follow(cluster)
 
 
 async def test_the_steps_of_any_number_of_leaders_stay_within_one_margin():

@@ -13,7 +13,7 @@ from raft.core.codec import HEARTBEAT_KINDS
 from raft.transport.rpc import HEADER, RAFT
 from sharding.api.consistency import Consistency, ConsistencyLevel, Finality
 from sharding.errors import NotLeaderError, NotReplicatedHereError, SchemaUnavailableError
-from sharding.parts import cluster_stream, row_merge, service
+from sharding.parts import cluster_stream, row_merge
 from sharding.parts.placement import Placement
 from sharding.parts.read_point import WHOLE_TOPIC
 from sharding.streams import missing_schemas, schema_lookup
@@ -119,15 +119,6 @@ async def test_a_damaged_local_run_is_read_from_another_replica(tmp_path, monkey
         plan = (await stream.take_snapshot(ALL_TIME)).scan_plan
         table = await anyio.to_thread.run_sync(events_table, plan, EVERYTHING)
         assert table.to_pylist() == nodes.expect("s", EVERYTHING)
-
-
-async def test_a_node_without_a_replica_redirects_until_all_nodes_serve_parts(tmp_path, monkeypatch):
-    monkeypatch.setattr(service, "PARTS_MIN_FORMAT", 99)
-    async with query_cluster(tmp_path, 2) as nodes:
-        await nodes.create_on("s", [[1]], schema=SCHEMA)
-        with pytest.raises(NotReplicatedHereError) as raised:
-            nodes.stream(2, "s")
-        assert raised.value.node_ids == (1,)
 
 
 @pytest.mark.evidence

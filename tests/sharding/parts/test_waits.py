@@ -89,7 +89,6 @@ async def test_queries_and_metadata_changes_wait_for_no_heartbeat(tmp_path, monk
 
 
 async def test_a_node_that_gets_no_commit_notice_catches_up_by_a_barrier(tmp_path, monkeypatch):
-    """A catalog leader of release 0.4 sends no notices."""
     async with sealed_spread_stream(tmp_path, monkeypatch) as nodes:
         leader = 2  # Node 1 has the runs.
         groups = {one: nodes.node(one).shard_access._catalog_shard.group for one in NODE_IDS}

@@ -1,19 +1,22 @@
-"""Every declared call, over the real transport: its bytes, lost messages, a read-only peer and an older format.
+"""Every declared call, over the real transport: its bytes, lost messages, a read-only peer and its data format.
 
-`recorded_calls.json` is the register of call numbers. It has the bytes that nodes of earlier releases expect, so its
+`recorded_calls.json` is the register of call numbers. It has the bytes that nodes of the last release expect, so its
 entries change only by gaining trailing fields. `tests/support/traced_node.py` records the exchanges of a new call.
 """
 
 import json
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from raft.formats import CURRENT_RELEASE
 from raft.transport.rpc import CALL_HEADER, REQUEST_HEADER, RpcFrameKind
 from sharding.errors import InvalidRequestError, ShardingError
 from sharding.runtime.leader_calls import LeaderCall, call_leader
 from sharding.runtime.replica_calls import REQUEST_NUMBER, Cause, NodeFailedError, ReplicaCall, ReplicaCalls, Target
+from sharding.runtime.rpc import CallFailedError
 from tests.support.rpcs import RpcNetwork, list_declarations, read_sources
 
 RECORDED = json.loads(Path(__file__).with_name("recorded_calls.json").read_text())
@@ -34,14 +37,8 @@ READ_ONLY = {
     "FIND_OLDEST_SQL",
     "FORWARD_HTTP",
 }
-KINDS_BY_FORMAT = {
-    5: {52, 53, 67},
-    7: {36, 68, *range(112, 160)},
-    8: {160, 180, 213, 206, 207, 208, 229, 230, 231, 190, 191},
-    9: {192, 193, 194},
-    10: {195, 196, 197},
-    11: {*range(234, 244)},
-}
+# The calls that the last release lacks, each with its data format.
+MIN_FORMATS: dict[str, int] = {}
 
 
 @pytest.fixture(scope="module")
@@ -146,18 +143,29 @@ async def test_only_an_idempotent_call_is_repeated_after_a_lost_request_or_respo
 
 
 @for_every_call
-async def test_a_read_only_peer_and_an_older_format_allow_only_the_listed_calls(calls, name):
-    call, sample = calls[name], RECORDED[name]["exchanges"][0]
-    first_format = next((one for one, kinds in KINDS_BY_FORMAT.items() if call.kind in kinds), 3)
-    async with Exchange(call, sample, is_read_only=True, data_format=first_format) as nodes:
+async def test_a_read_only_peer_serves_only_the_listed_calls(calls, name):
+    async with Exchange(calls[name], RECORDED[name]["exchanges"][0], is_read_only=True) as nodes:
         if name in READ_ONLY:
             assert await nodes.send() == nodes.response
         else:
             with pytest.raises(ShardingError, match="read-only"):
                 await nodes.send()
             assert not nodes.served
-    if first_format > 3:
-        async with Exchange(call, sample, data_format=first_format - 1) as nodes:
-            with pytest.raises(ShardingError, match=f"format {first_format}"):
-                await nodes.send()
-            assert not nodes.list_requests()
+
+
+def test_only_the_listed_calls_need_a_newer_format_than_the_lowest(calls):
+    formats = {name: call.min_format for name, call in calls.items() if call.min_format != CURRENT_RELEASE.lowest}
+    assert formats == MIN_FORMATS
+
+
+@pytest.mark.virtual_time
+async def test_a_call_is_sent_only_once_the_cluster_has_its_format(calls):
+    new_format = CURRENT_RELEASE.lowest + 1
+    call, sample = replace(calls["FETCH_LOAD"], min_format=new_format), RECORDED["FETCH_LOAD"]["exchanges"][0]
+    async with Exchange(call, sample, data_format=new_format - 1) as nodes:
+        with pytest.raises(CallFailedError, match=f"format {new_format}") as failure:
+            await nodes.send()
+        assert failure.value.is_rejected
+        assert not nodes.list_requests()
+    async with Exchange(call, sample, data_format=new_format) as nodes:
+        assert await nodes.send() == nodes.response

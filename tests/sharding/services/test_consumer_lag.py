@@ -246,7 +246,6 @@ async def test_the_lag_history_survives_a_restart_with_a_gap_for_the_downtime(tm
 async def test_every_node_reports_the_lag_wherever_the_group_and_the_topic_are_stored(tmp_path: Path) -> None:
     async with node_cluster(5) as cluster:
         node = cluster.node(1)
-        await cluster.until(lambda: all(one.node.shard_access.may_use(7) for one in cluster.running))
         slot_replicas = node.catalog.shards[node.shard_access.get_slot_shard_id("group", "g")].replicas
         elsewhere = min({1, 2, 3, 4, 5} - {*slot_replicas})
         await node.topic_admin.create_topic(NewTopic(name="t", replicas=[[elsewhere]]))

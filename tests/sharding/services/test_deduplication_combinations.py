@@ -3,15 +3,12 @@
 import anyio
 import pytest
 
-from raft.formats import CURRENT_RELEASE, Release
-from sharding.api.topics import NewTopic
 from sharding.errors import InvalidConfigError, InvalidTimestampError
 from sharding.services.inserts import Inserts
 from sharding.shards.commands.producers import SweepProducers
 from sharding.topics.batch_builder import NewRecord
 from store.model.events import Record
 from store.records.batches import Producer
-from tests.sharding.cluster.test_format_version import MixedCluster
 from tests.sharding.mirrors.test_service import follow, make_load, send
 from tests.sharding.packs.test_compaction import MINUTE, SOON
 from tests.sharding.packs.test_packer import is_log_truncated, packing_node
@@ -155,30 +152,6 @@ async def test_a_mirror_keeps_copies_and_can_deduplicate_once_it_is_promoted():
         await cluster.append("t", b"1", b"2", ts=now_ms)
         assert await read_committed(cluster[1].partition("t")) == {0: 1, 2: 1, 5: 2}
     assert "deduplicate.ms" not in COPIED_SETTINGS
-
-
-@pytest.mark.virtual_time
-async def test_the_setting_is_rejected_until_all_nodes_are_upgraded():
-    cluster = MixedCluster()
-    cluster.releases[3] = Release("0.3", CURRENT_RELEASE.lowest, 9)
-    await cluster.start(1, 2, 3)
-    try:
-        admin = cluster.node(1).topic_admin
-        await admin.create_topic(NewTopic(name="t", partitions=1))
-        with pytest.raises(InvalidConfigError, match="format 10"):
-            await admin.create_topic(NewTopic(name="other", configs=WINDOW))
-        with pytest.raises(InvalidConfigError, match="format 10"):
-            await admin.set_topic_configs("t", WINDOW)
-        await cluster.stop(3)
-        cluster.releases[3] = CURRENT_RELEASE
-        await cluster.start(3)
-        await cluster.until(lambda: cluster.node(1).shard_access.may_use(10))
-        await admin.set_topic_configs("t", WINDOW)
-        await cluster.until_settled()
-        await cluster.append("t", b"1", b"1", ts=cluster.node(1).now_ms())
-        assert await read_committed(cluster.leader("t").partition("t")) == {0: 1}
-    finally:
-        await cluster.close()
 
 
 async def test_a_restore_and_a_copy_keep_every_stored_record_and_the_setting(tmp_path):

@@ -13,7 +13,6 @@ WINDOW_MS = 600_000
 
 async def create_topic(cluster, name="t", window_ms=WINDOW_MS):
     """Create a topic whose two partitions are on nodes 1 and 2."""
-    await cluster.until(lambda: all(one.node.shard_access.may_use(10) for one in cluster.running))
     wanted = NewTopic(name=name, replicas=[[1], [2]], configs={"deduplicate.ms": str(window_ms)})
     topic = await cluster.node(3).topic_admin.create_topic(wanted)
     await cluster.until(lambda: all(one.node.catalog.find_topic(name) for one in cluster.running))

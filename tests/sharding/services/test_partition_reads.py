@@ -1,12 +1,9 @@
 """Reads by offset on a node without a replica, in virtual time."""
 
-from dataclasses import replace
-
 import pytest
 
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import NotLeaderError
-from sharding.services import partition_reads
 from tests.support.node_cluster import NodeCluster, node_cluster
 
 pytestmark = pytest.mark.virtual_time
@@ -14,7 +11,6 @@ pytestmark = pytest.mark.virtual_time
 
 async def create_topic(cluster: NodeCluster) -> Topic:
     """Create a topic on nodes 1 to 3, with records at 1, 2 and 3 s in partition 1."""
-    await cluster.until(lambda: all(one.node.shard_access.may_use(7) for one in cluster.running))
     topic = await cluster.node(4).topic_admin.create_topic(NewTopic(name="t", replicas=[[1, 2, 3], [2, 3, 1]]))
     for ts in (1_000, 2_000, 3_000):
         await cluster.append("t", b"a", index=1, ts=ts)
@@ -39,13 +35,3 @@ async def test_reads_continue_on_another_replica_and_name_the_nodes_when_none_is
         assert await reads.list_offset_ranges(partitions) == [None, None]
         with pytest.raises(NotLeaderError, match=r"partition 1 of 't'.*nodes \d, \d, \d"):
             await reads.find_by_time(topic, 1, 0)
-
-
-async def test_no_other_node_is_called_before_the_data_format_allows_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(partition_reads, "READ_PARTITION", replace(partition_reads.READ_PARTITION, min_format=99))
-
-    async with node_cluster(4) as cluster:
-        topic, reads = await create_topic(cluster), cluster.node(4).partition_reads
-        assert await reads.list_offset_ranges([(topic, 1)]) == [None]
-        with pytest.raises(NotLeaderError):
-            await reads.read_offset_ranges([(topic, 1)])

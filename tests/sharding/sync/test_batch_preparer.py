@@ -6,15 +6,15 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from raft.formats import Release
 from sharding.api.sync import SyncCause, SyncState
 from sharding.shards import inbound_channels
 from sharding.sync import batch_preparer, source_service
+from sharding.sync.messages import encode_message
 from sharding.sync.repeats import select_compacted_repeats
 from store.model.events import Record
 from tests.support.node_cluster import wall_ms
 from tests.support.partitions import append
-from tests.support.synced_nodes import SCHEMA, Cloud, Edge, make_destination, numbered, synced_nodes
+from tests.support.synced_nodes import SCHEMA, make_destination, numbered, synced_nodes
 from tests.support.transactions import TransactionalProducer
 
 pytestmark = pytest.mark.virtual_time
@@ -111,23 +111,6 @@ async def test_a_resumed_channel_waits_for_a_transaction_that_hides_its_records_
 def test_a_value_that_compaction_has_removed_never_ends_up_as_the_latest():
     assert select_compacted_repeats([b"a", b"b", b"a"], {1, 2}) == {0, 1, 2}
     assert select_compacted_repeats([b"a", b"b", b"c"], {0, 2}) == {0}
-
-
-async def test_a_cloud_of_format_7_logs_no_new_state():
-    edge = Edge(cloud := Cloud(1, release=Release(lowest=3, highest=7)))
-    try:
-        for nodes in (cloud, edge):
-            await nodes.start(1)
-            await nodes.create()
-        await edge.append("t", b"a")
-        await edge.add()
-        await edge.drain()
-        await add_again(edge)
-        await edge.drain()
-        assert cloud[1].partition("t").chain.inbound.find("plant", 0).compared_end == 0
-    finally:
-        await edge.close()
-        await cloud.close()
 
 
 @asynccontextmanager
@@ -250,7 +233,8 @@ async def test_records_that_precede_an_erasure_are_counted_and_not_stored(monkey
 @pytest.mark.parametrize("is_old_cloud", [True, False])
 async def test_a_diverged_channel_warns_of_repeats_only_if_the_cloud_would_store_them(monkeypatch, is_old_cloud):
     if is_old_cloud:
-        monkeypatch.setattr(source_service, "SCREENING_MIN_FORMAT", 99)
+        # The defaults of a receipt describe a cloud of release 0.1.
+        monkeypatch.setattr(source_service, "_encode_receipt", encode_message)
     async with synced_nodes() as (edge, _):
         await edge.add()
         await edge.drain()

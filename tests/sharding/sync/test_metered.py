@@ -203,12 +203,12 @@ async def test_channels_send_their_own_heartbeats_and_warn_while_the_cloud_is_ol
         raise UplinkError(SyncCause.REJECTED_REQUEST, "HTTP status 404")
 
     async with idle_edge() as (edge, _):
-        for change, fact, count in (
-            ((source_service, "METERED_MIN_FORMAT", 99), "data format", 4 * (ROUND_S - 1)),
-            ((edge.link, "send_heartbeats", reject), "404", 4),
-        ):
+        for is_old_cloud, fact, count in ((True, "before 0.2", 4 * (ROUND_S - 1)), (False, "404", 4)):
             with monkeypatch.context() as patch:
-                patch.setattr(*change)
+                patch.setattr(edge.link, "send_heartbeats", reject)
+                if is_old_cloud:
+                    # The defaults of a receipt describe a cloud of release 0.1.
+                    patch.setattr(source_service, "_encode_receipt", encode_message)
                 assert (await count_requests(edge, 2))[1] >= count
                 assert fact in (await edge.drain()).channels[0].warning
             await count_requests(edge, 2)

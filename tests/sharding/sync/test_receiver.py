@@ -7,13 +7,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from raft.formats import Release
 from sharding.api.sources import Gap
 from sharding.errors import (
     ForbiddenError,
     InvalidRequestError,
     NotLeaderError,
-    OverloadedError,
     PolicyViolationError,
     StorageFullError,
     UnknownSourceError,
@@ -240,9 +238,3 @@ async def test_topics_that_cannot_have_sources_say_so(tmp_path):
             await node.sources.add("in.__time", "plant")
         with pytest.raises(InvalidRequestError, match="source name"):
             await node.sources.add("in", "a/b")
-
-
-async def test_deliveries_get_a_retriable_error_until_all_nodes_are_upgraded(tmp_path):
-    async with stream_cluster(tmp_path, 1, release=Release(lowest=3, highest=6)) as cloud:
-        with pytest.raises(OverloadedError, match="format 7"):
-            await ScriptedEdge(lambda: cloud.node(1)).open()

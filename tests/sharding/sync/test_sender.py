@@ -24,9 +24,9 @@ from sharding.sync.record_codec import decode_records
 from store.model.events import Record
 from store.model.schema import Schema
 from tests.sharding.buffers.test_service import buffer
-from tests.support.node_cluster import FORMAT_6, wall_ms
+from tests.support.node_cluster import wall_ms
 from tests.support.partitions import append
-from tests.support.synced_nodes import SCHEMA, Edge, numbered, synced_nodes
+from tests.support.synced_nodes import SCHEMA, numbered, synced_nodes
 from tests.support.tiers import sampled
 from tests.support.transactions import TransactionalProducer
 
@@ -283,20 +283,6 @@ async def test_a_filter_advances_without_records_and_a_change_keeps_the_position
         assert cloud.values() == [*numbered(10, 12), *numbered(110, 111)]
 
 
-async def test_a_filter_that_an_older_node_cannot_parse_is_not_stored_before_format_8(monkeypatch):
-    async with synced_nodes(schema=SCHEMA) as (edge, cloud):
-        with monkeypatch.context() as patch:
-            patch.setattr("sharding.cluster.format_version.FORMAT_WAIT_S", 0.01)
-            patch.setattr(edge.sync._formats, "may_use", lambda number: number <= 7)
-            await edge.add(where="n != null and n not in (1)")
-            with pytest.raises(InvalidConfigError, match="format 8"):
-                await edge.add(where="n between 1 and 2")
-        await edge.add(where="n between 1 and 2")
-        await edge.append("t", *numbered(0, 5))
-        await edge.drain()
-        assert cloud.values() == numbered(1, 3)
-
-
 async def test_a_filter_whose_attribute_was_removed_blocks_the_channel_and_drops_nothing():
     async with synced_nodes(schema=SCHEMA) as (edge, cloud):
         await edge.add(where="n > 2")
@@ -426,7 +412,7 @@ async def test_partitions_that_are_added_later_start_at_their_first_offset():
 
 
 async def test_invalid_destinations_are_rejected():
-    async with synced_nodes(schema=SCHEMA) as (edge, cloud):
+    async with synced_nodes(schema=SCHEMA) as (edge, _):
         await edge.add(url="http://127.0.0.1:8080/prefix")
         urls = (
             "http://cloud",
@@ -446,14 +432,6 @@ async def test_invalid_destinations_are_rejected():
             with pytest.raises(InvalidConfigError) as raised:
                 await edge.add(**fields)
             assert "secret" not in str(raised.value)
-        old = Edge(cloud, release=FORMAT_6)
-        try:
-            await old.start(1)
-            await old.create()
-            with pytest.raises(InvalidRequestError, match="format 7"):
-                await old.add()
-        finally:
-            await old.close()
 
 
 async def test_a_stalled_destination_delays_neither_other_topics_nor_the_shutdown():

@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from sharding.errors import InvalidConfigError
 from sharding.services.alter_topic import TopicChanges, alter_topic, apply_changes
 from sharding.topics.configs import DEFERRED_RETENTION, HISTORY_RETENTION
 from sharding.topics.deferred_retention import find_deferral_changes
@@ -89,18 +88,10 @@ async def test_a_limit_that_the_user_has_set_stays(tmp_path, configs, limit_ms):
             assert get_limit_ms(views, topic) == limit_ms
 
 
-async def test_a_limit_from_data_format_9_stays_after_the_upgrade(tmp_path, monkeypatch):
-    monkeypatch.setattr("sharding.cluster.format_version.find_common_format", lambda *_: 9)
+async def test_a_limit_that_a_view_of_release_0_3_has_set_can_be_reset_without_a_change(tmp_path):
     async with view_node(tmp_path) as views:
-        await create_view_of(views, "p")
-        configs = views.node.topics.get("p").configs
-        assert (configs[HISTORY_RETENTION], configs.get(DEFERRED_RETENTION)) == ("-3", None)
-        monkeypatch.setattr("sharding.cluster.format_version.FORMAT_WAIT_S", 0)
-        with pytest.raises(InvalidConfigError, match="data format 10"):
-            await views.node.topic_admin.set_topic_configs("p", {DEFERRED_RETENTION: "-2"})
-    monkeypatch.undo()
-    async with view_node(tmp_path) as views:
-        assert await views.node.topic_admin.supports_format_10()
+        # That release gave the source of a view this setting instead of a deferral.
+        await create_view_of(views, "p", {HISTORY_RETENTION: "-3"})
         await views.node.topic_admin.set_topic_configs("p", {HISTORY_RETENTION: None})
         await alter_topic(views.node, "p", NEW_ATTRIBUTE)
         assert get_limit_ms(views, "p") == WEEK_MS

@@ -2,7 +2,6 @@
 
 import pytest
 
-from sharding.api.data_formats import TRANSACTIONS_MIN_FORMAT
 from sharding.api.partitions import ProducerDescription, TxnMembership
 from sharding.api.topics import NewTopic, Topic
 from sharding.api.transactions import AbortSpec, TransactionFilter
@@ -19,11 +18,6 @@ pytestmark = pytest.mark.virtual_time
 
 
 async def create_topic(cluster: NodeCluster, partitions: int = 1) -> Topic:
-    """Wait until transactions are available, then create a topic."""
-    for member in cluster.running:
-        await cluster.until(
-            lambda one=member: one.node.shard_access.may_use(TRANSACTIONS_MIN_FORMAT), what="transactions are available"
-        )
     topic = await cluster.running[0].node.topic_admin.create_topic(NewTopic(name="t", partitions=partitions))
     for index in range(partitions):
         await cluster.wait_for_leader(topic, index)

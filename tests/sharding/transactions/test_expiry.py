@@ -4,7 +4,6 @@ import logging
 
 import pytest
 
-from sharding.api.data_formats import TRANSACTIONS_MIN_FORMAT
 from sharding.api.topics import NewTopic
 from sharding.transactions.expiry import EXPIRY_MS, TransactionalIdExpiry
 from sharding.transactions.local_ids import iter_coordinated_ids, iter_open_ids
@@ -23,9 +22,6 @@ async def names(member: NodeInstance) -> set[str]:
 async def test_ids_expire_a_week_after_their_last_change_unless_a_transaction_is_open() -> None:
     async with node_cluster(1) as cluster:
         (member,) = cluster.running
-        await cluster.until(
-            lambda: member.node.shard_access.may_use(TRANSACTIONS_MIN_FORMAT), what="transactions are available"
-        )
         topic = await member.node.topic_admin.create_topic(NewTopic(name="t", partitions=1))
         await cluster.wait_for_leader(topic)
         idle, used, writing = (TransactionalProducer(member.node, name) for name in ("resting", "used", "writing"))

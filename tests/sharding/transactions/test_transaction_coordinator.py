@@ -236,19 +236,6 @@ async def test_init_is_retriable_while_the_catalog_cannot_allocate_producer_ids(
                 await node.transactions.init("new", 60_000)
 
 
-async def test_no_transaction_is_logged_before_all_nodes_support_transactions() -> None:
-    async with open_scenario(1) as scenario:
-        node = scenario.coordinator.node
-        await scenario.writer.end(is_commit=True)
-        request = AddPartitionRequest("w", *scenario.writer.identity, scenario.topic.topic_id.bytes, 0, may_add=True)
-        with (
-            patch.object(node.shard_access, "may_use", return_value=False),
-            pytest.raises(CoordinatorNotAvailableError),
-        ):
-            await node.transactions.verify([request])
-        assert scenario.phase is Phase.COMMITTED
-
-
 async def test_the_limit_on_open_transactions_per_partition_holds_for_concurrent_writes() -> None:
     async with open_scenario(1) as scenario:
         await scenario.writer.end(is_commit=True)
