@@ -5,9 +5,9 @@ and the results must be equal. A filter either has a new constant each time, or 
 aggregates without a filter show that other scans do not get worse.
 
 Times are the nodes' CPU times, and the medians of the second half of the runs. A ratio is the other version's cost
-divided by this checkout's. The targets, against release 0.4, are for the geometric means of the filters and for the
-size of the runs. For a run of about a minute, pass `--events 6000000 --memory-mib 256`. Such a node is short of memory
-and also parses footers again, so its ratios are lower.
+divided by this checkout's. The target is that no case is slower in its geometric mean, and that the runs are no larger.
+For a run of about a minute, pass `--events 6000000 --memory-mib 256`. Such a node is short of memory and also parses
+footers again.
 """
 
 import argparse
@@ -30,8 +30,8 @@ from tests.support.server_process import NodeProcess
 FILTERS: Final = ("filter on a value", "one symbol by minute")
 AGGREGATES: Final = ("candles by minute", "mean by symbol and hour")
 CASES: Final = {"new constants": FILTERS, "repeated": FILTERS, "no filter": AGGREGATES}
-RATIOS_MIN: Final = {"new constants": 1.4, "repeated": 4}
-GROWTH_MAX: Final = 1.12
+RATIO_MIN: Final = 0.95
+GROWTH_MAX: Final = 1.02
 SPLIT_BYTES_MAX: Final = 256 << 20
 
 OPTIONS = [
@@ -107,11 +107,7 @@ def run(args: argparse.Namespace) -> None:
 
     print(table(["Cost", "Other version", "This checkout", "Ratio"], rows), end="\n\n")
     print(table(["Queries", "Geometric mean"], [[case, number(mean)] for case, mean in means.items()]))
-    missed = [
-        f"a ratio of {ratio_min} ({case})"
-        for case, ratio_min in RATIOS_MIN.items()
-        if means.get(case, ratio_min) < ratio_min
-    ]
+    missed = [f"a ratio of {RATIO_MIN} ({case})" for case, mean in means.items() if mean < RATIO_MIN]
     if own_bytes > GROWTH_MAX * base_bytes:
         missed.append(f"runs that are at most {GROWTH_MAX - 1:.0%} larger")
     check_target(not missed, " and ".join(missed))

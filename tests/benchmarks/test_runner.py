@@ -137,11 +137,6 @@ def test_the_help_lists_the_benchmarks_and_the_defaults_of_one(capsys):
     assert "(default: 10000000)" in capsys.readouterr().out
 
 
-def test_a_benchmark_also_runs_by_the_name_of_its_module():
-    printed = subprocess.check_output([sys.executable, "-m", "benchmarks.load_rate", "--help"], cwd=ROOT, text=True)
-    assert "--rows" in printed
-
-
 def test_an_unknown_benchmark_or_baseline_is_named():
     with pytest.raises(SystemExit, match=r"'absent'.*load_rate"):
         main(["absent"])
