@@ -47,6 +47,7 @@ from .handshake import (
     check_link,
     decode_handshake,
     encode_handshake,
+    is_upgraded_too_early,
 )
 from .interfaces import FRAME_BYTES_MAX, LinkReceiver, PeerAddress
 from .liveness import derive_liveness_key
@@ -65,7 +66,7 @@ LOOKUP_WAIT_S: Final = 2.0  # a slower lookup continues, and serves a later atte
 PENDING_MAX: Final = 64  # connections that are not links, including bootstrap RPCs
 REDIAL_MS_MIN: Final = 25
 REDIAL_MS_MAX: Final = 500
-LOWER_ID_DELAY_MS: Final = 500  # the head start of the higher node id; releases before format 8 accept only its dials
+LOWER_ID_DELAY_MS: Final = 500  # the head start of the higher node id, which makes simultaneous dials rare
 CLOSE_MS: Final = 500  # time to flush queued data when closing
 
 
@@ -86,8 +87,8 @@ class TcpLinks:
 
     `listen` may be called long before `start`. In between, bootstrap RPCs work and links are rejected. `cluster_id` is
     empty until the node belongs to a cluster, and is set once before `start`. The owner keeps `format_in_use` up to
-    date. `on_outdated` is called if the cluster uses a data format that this release does not support, which is
-    permanent.
+    date. `on_incompatible` is called if this release is too old or too new for the cluster's data format, which only
+    an operator can change.
     """
 
     def __init__(
@@ -100,7 +101,7 @@ class TcpLinks:
     ) -> None:
         self.cluster_id = cluster_id
         self.format_in_use = 0
-        self.on_outdated: Observers[[FormatRefusedError]] = Observers()
+        self.on_incompatible: Observers[[FormatRefusedError]] = Observers()
         self.on_bootstrap_request: BootstrapHandler | None = None
         self.awaited_welcomes: set[NodeId] = set()  # the nodes that have yet to respond to a link handshake
         self._own = peer
@@ -464,17 +465,19 @@ class TcpLinks:
         return self._clock.call_later(ms, lambda: connection.abort(reason))
 
     def _check_formats(self, received: Handshake) -> None:
-        """Check that the peer's formats are compatible, and call `on_outdated` if this release is too old.
+        """Check that the peer's formats are compatible, and call `on_incompatible` if this node is the misfit.
 
         Raises: FormatRefusedError.
         """
+        own = self._make_handshake(Purpose.REJECTED, received.nonce, received.node_id)
         try:
-            check_formats(received, self._make_handshake(Purpose.REJECTED, received.nonce, received.node_id))
+            check_formats(received, own)
         except FormatRefusedError as error:
-            if received.format_in_use > self._release.highest:
-                # Only a member of this cluster may declare this node outdated.
+            is_outdated = received.format_in_use > self._release.highest
+            if is_outdated or is_upgraded_too_early(received, own):
+                # Only a member of this cluster may stop this node.
                 check_identity(received, self._own, self.cluster_id, self._known())
-                self.on_outdated(error)
+                self.on_incompatible(error)
             raise
 
     def _known(self) -> dict[NodeId, str | None]:

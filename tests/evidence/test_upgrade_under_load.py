@@ -30,7 +30,7 @@ from tests.support.polling import wait_until
 from tests.support.real_mirror import EAGER_BROKER, MirrorCommand, ReferenceClient, run_in_background
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
-from tests.support.steady_clients import PARTITIONS, UPGRADE_SETTINGS, Reader, Writer
+from tests.support.steady_clients import PARTITIONS, Reader, Writer
 from tests.support.tiers import get_size
 from tests.timesplit.test_rolling_upgrade import is_healthy, persisted_format, reported_format
 from tests.timesplit.test_upgrade_from_release import call, fetch
@@ -359,12 +359,12 @@ def test_views_a_mirror_apps_and_an_edge_keep_every_row_during_an_upgrade(tmp_pa
         mirror = stack.enter_context(ExitStack())
         mirror.enter_context(run_mirror(broker, cluster, tmp_path, released))
         writers = Writers(
-            EventWriter(cluster.kafka, rate=rate, settings=UPGRADE_SETTINGS),
-            EventWriter(edge.kafka, "readings", partition_count=1, rate=rate, settings=UPGRADE_SETTINGS),
+            EventWriter(cluster.kafka, rate=rate),
+            EventWriter(edge.kafka, "readings", partition_count=1, rate=rate),
             OrderWriter(broker.address, rate),
             ProductWriter(broker.address, rate),
-            EventWriter(cluster.kafka, "sent_twice", partition_count=1, rate=rate, settings=UPGRADE_SETTINGS),
-            EventWriter(cluster.kafka, "sent_twice", partition_count=1, rate=rate, settings=UPGRADE_SETTINGS),
+            EventWriter(cluster.kafka, "sent_twice", partition_count=1, rate=rate),
+            EventWriter(cluster.kafka, "sent_twice", partition_count=1, rate=rate),
         )
         for writer in (writers.orders, writers.products):
             writer.start()
@@ -374,7 +374,7 @@ def test_views_a_mirror_apps_and_an_edge_keep_every_row_during_an_upgrade(tmp_pa
 
         create_topics(nodes[1], edge)
         workers = {app: stack.enter_context(run_worker(cluster, app, tmp_path, released)) for app in APPS}
-        reader = Reader(cluster.kafka, settings=UPGRADE_SETTINGS)
+        reader = Reader(cluster.kafka)
         reader.start()
         stack.callback(reader.join, 60)
         stack.callback(reader.is_stopping.set)
@@ -403,7 +403,6 @@ def test_views_a_mirror_apps_and_an_edge_keep_every_row_during_an_upgrade(tmp_pa
         writers.orders.switch_to_new_products()
         mirror.enter_context(run_mirror(broker, cluster, tmp_path, ROOT))
         check_progress(cluster, writers)
-        # Only the new mirror follows a reset to a lower offset, once it has written the offset itself.
         check_group_follows(kafka, copy, 40)
         check_group_follows(kafka, copy, 5)
 

@@ -9,12 +9,14 @@ from pathlib import Path
 
 from .server_process import NodeProcess
 
-LAST_RELEASE = "3fdef235"
-LAST_FORMAT = 10
+LAST_RELEASE = "a3daacdce"
+LAST_FORMAT = 11
 # Earlier releases, for tests of what they did differently from all later ones.
+FORMAT_6_RELEASE = "f7ea31e8"
 FORMAT_7_RELEASE = "f4496ee8"
 FORMAT_8_RELEASE = "67c5adb5"
 FORMAT_9_RELEASE = "3e371eb8"
+FORMAT_10_RELEASE = "3fdef235"
 ROOT = Path(__file__).parents[2]
 EXPORTS = ROOT / ".make" / "releases"
 PACKAGES = ("timesplit", "gateway", "query", "cep", "sharding", "raft", "store", "oscompat")

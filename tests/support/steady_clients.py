@@ -11,9 +11,6 @@ from .polling import wait_until
 PARTITIONS = 6
 RATE_PAUSE_S = 0.002
 SHARED_SETTINGS = {"log_level": 0}
-# Nodes of release 0.4 do not announce their stop. If they restart quickly, librdkafka believes that all are down and
-# bootstraps again, which can deadlock its release 2.16.
-UPGRADE_SETTINGS = {"metadata.recovery.strategy": "none"}
 
 
 class Writer(threading.Thread):

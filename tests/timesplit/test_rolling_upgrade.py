@@ -97,7 +97,7 @@ def test_an_older_release_is_rejected_once_the_next_format_is_in_use(cluster: Pr
     assert not writer.errors
     assert nodes[2].stop() == 0
     nodes[2].program = "timesplit"
-    known = f"formats 1 to {CURRENT_RELEASE.highest}. Start a newer release."
+    known = f"formats 2 to {CURRENT_RELEASE.highest}. Start a newer release."
     assert re.search(rf"data format {NEXT_FORMAT}\b.*{known}", read_startup_error(nodes[2]))
     new_node = NodeProcess(tmp_path / "node4", "--node-id", "4", "--join", nodes[1].peer)
     assert re.search(

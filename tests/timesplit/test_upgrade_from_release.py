@@ -37,8 +37,7 @@ from tests.support.polling import wait_until
 from tests.support.rpcs import list_declarations
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
-from tests.support.steady_clients import PARTITIONS, UPGRADE_SETTINGS, Reader, Writer
-from tests.timesplit.test_column_types_during_upgrade import check_upgraded, choose_column_types, load_ids
+from tests.support.steady_clients import PARTITIONS, Reader, Writer
 from tests.timesplit.test_rolling_upgrade import is_healthy, persisted_format, reported_format
 from timesplit.clients.node_address import NodeTarget
 from timesplit.clients.node_client import RetryingClient
@@ -62,13 +61,12 @@ NOT_PROVOKED = {
 
 
 def call(node, method, path, body=None, **query):
-    """Follow redirects, and repeat the request while a shard has no leader."""
+    """Repeat the request while a shard has no leader."""
     responses = []
 
     def is_served():
         url = f"http://{node.http}/api/v1/{path}"
-        options = {"follow_redirects": True, "timeout": 120, "verify": UNUSED_TLS}
-        responses.append(httpx.request(method, url, json=body, params=query, **options))
+        responses.append(httpx.request(method, url, json=body, params=query, timeout=120, verify=UNUSED_TLS))
         return responses[-1].status_code != httpx.codes.SERVICE_UNAVAILABLE
 
     wait_until(is_served, what=path)
@@ -125,8 +123,8 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
         stream = Stream(cluster)
         stream.add_split(nodes[1])
         call(nodes[2], "POST", "sql", {"q": "CREATE MATERIALIZED VIEW copied AS FROM s"}).raise_for_status()
-        writer = Writer(cluster.kafka, settings=UPGRADE_SETTINGS)
-        reader = Reader(cluster.kafka, settings=UPGRADE_SETTINGS)
+        writer = Writer(cluster.kafka)
+        reader = Reader(cluster.kafka)
         writer.start()
         reader.start()
         try:
@@ -388,59 +386,27 @@ def test_the_last_release_runs_a_view_in_the_dialect_postgresql_and_reads_a_new_
         assert '"al"' in call(second, "GET", "users").text
 
 
-def test_format_9_reads_the_column_types_that_are_chosen_during_an_upgrade(tmp_path):
-    with ProcessCluster(tmp_path, count=2) as cluster:
-        new, old = cluster.nodes.values()
-        use_source(old, export_last_release(FORMAT_9_RELEASE))
-        cluster.start()
-        choose_column_types(new, old, tmp_path)
-        load_ids(old, "loaded_by_old", tmp_path)
-        restart(cluster, 2, ROOT)
-        check_upgraded(old, tmp_path)
-
-
-def test_a_mirror_of_format_9_continues_and_its_offsets_get_origins(tmp_path):
-    """The old command runs against the old, the mixed and the new cluster, and the new one against the last two."""
+def test_the_offsets_of_a_mirror_of_format_9_get_origins(tmp_path):
     released = export_last_release(FORMAT_9_RELEASE)
     with FakeKafka() as kafka, ProcessCluster(tmp_path, count=1) as cluster:
-        first, second = cluster.nodes[1], cluster.add(2)
-        for node in (first, second):
-            use_source(node, released)
-            node.start()
-        wait_until(lambda: reported_format(first) == 9, what="the old format is in use")
+        node = cluster.nodes[1]
+        use_source(node, released)
+        cluster.start()
         kafka.create("t")
         kafka.append("t", 0, [(START_MS, None, b"{}")] * 100)
 
         def copy_offset(source, offset, verb=("run", "--once")):
             """Let a mirror see this offset in Kafka, and return the offsets here."""
             kafka.commit("follows", "t", 0, offset)
-            run_command(source, first, "mirror", *verb, kafka.address, "--topics", "t")
-            return [fetch(first, "GET", f"groups/{name}")["offsets"][0]["committed"] for name in ("follows", "moved")]
-
-        def report_denial():
-            """Let the new command stop the topic, and return the problem that the cluster shows."""
-            kafka.denied.add("t")
-            with pytest.raises(subprocess.CalledProcessError):
-                run_command(ROOT, first, "mirror", "run", "--once", kafka.address, "--topics", "t")
-            kafka.denied.clear()
-            return fetch(first, "GET", "topics/t")["mirror"].get("problem")
+            run_command(source, node, "mirror", *verb, kafka.address, "--topics", "t")
+            return [fetch(node, "GET", f"groups/{name}")["offsets"][0]["committed"] for name in ("follows", "moved")]
 
         kafka.commit("moved", "t", 0, 50)
         assert copy_offset(released, 10) == [10, 50]
-        assert report_denial() is None
-        fetch(first, "POST", "groups/moved/offsets", {"offset": 60})
+        fetch(node, "POST", "groups/moved/offsets", {"offset": 60})
         restart(cluster, 1, ROOT)
-        assert "data format" in call(first, "POST", "mirrors/offsets", {"group": "g"}).text
-        assert copy_offset(released, 20) == [20, 60]
-        assert report_denial() == ""
-        assert copy_offset(ROOT, 30) == copy_offset(ROOT, 5) == [30, 60]
-        restart(cluster, 2, ROOT)
-        wait_until(lambda: reported_format(first) == CURRENT_RELEASE.highest, what="the new format is in use")
-        assert "groups" in fetch(first, "GET", "mirrors/groups")
-        assert report_denial()
-        assert copy_offset(released, 40) == [40, 60]
-        assert fetch(first, "GET", "topics/t")["mirror"]["problem"] == ""
-        run_command(ROOT, first, "groups", "reset", "moved", "--to", "earliest", "--execute")
+        assert copy_offset(ROOT, 5) == [10, 60]
+        run_command(ROOT, node, "groups", "reset", "moved", "--to", "earliest", "--execute")
         assert copy_offset(ROOT, 45) == [45, 0]
         assert copy_offset(ROOT, 5, ["promote"]) == [5, 0]
 

@@ -3,14 +3,13 @@
 import pytest
 
 from store.model.timestamps import format_timestamp_ms
-from tests.support.last_release import ROOT, export_last_release, use_source
+from tests.support.last_release import FORMAT_10_RELEASE, ROOT, export_last_release, use_source
 from tests.support.polling import wait_until
 from tests.support.server_cluster import ProcessCluster
 from tests.timesplit.test_upgrade_from_release import START_MS, call, fetch, restart
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(300)]
 
-FORMAT_10_RELEASE = "3fdef235"
 MINUTE_MS = 60_000
 WINDOWS = "SELECT time_bucket(INTERVAL 1 minute, _ts) AS began, {} FROM bids GROUP BY began"
 JOIN = 'SELECT b._ts, a.item FROM bids b JOIN "auctions.__latest" a ON a.id = b.auction'

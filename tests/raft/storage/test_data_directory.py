@@ -103,28 +103,26 @@ def test_an_interrupted_bootstrap_is_repeated(tmp_path: Path) -> None:
     assert not (tmp_path / "node.json.new").exists()
 
 
-@pytest.mark.parametrize("version", [1, 2])
-def test_an_older_directory_is_upgraded_when_it_is_opened(tmp_path: Path, version: int) -> None:
-    founders = {} if version == 1 else {"founders": [[1, "d"], [2, "e"]]}
-    fields = {"format": version, "cluster_id": "ours", "node_id": 1, "disk_id": "d", **founders}
+@pytest.mark.parametrize("version", [2, 6, 10])
+def test_opening_an_older_directory_does_not_change_its_format(tmp_path: Path, version: int) -> None:
+    fields = {"format": version, "cluster_id": "ours", "node_id": 1, "disk_id": "d", "founders": [[1, "d"], [2, "e"]]}
     (tmp_path / "node.json").write_text(json.dumps(fields))
-    expected = (Peer(ONE, "d"), Peer(NodeId(2), "e"))[:version]
-    for _ in range(2):
-        with open_data_directory(str(tmp_path), ONE, bootstraps_alone=False) as directory:
-            assert (directory.format, directory.cluster_id, directory.founders) == (3, "ours", expected)
-    assert json.loads((tmp_path / "node.json").read_text())["format"] == 3
+    with open_data_directory(str(tmp_path), ONE, bootstraps_alone=False) as directory:
+        assert (directory.format, directory.cluster_id) == (version, "ours")
+        assert directory.founders == (Peer(ONE, "d"), Peer(NodeId(2), "e"))
+    assert json.loads((tmp_path / "node.json").read_text()) == fields
 
 
 def test_a_format_in_use_is_saved_and_rejected_by_older_releases(tmp_path: Path) -> None:
     new = CURRENT_RELEASE.highest + 1
-    newer = Release("next", 3, new)
+    newer = Release("next", CURRENT_RELEASE.highest, new)
     with open_data_directory(str(tmp_path), ONE, release=newer) as bootstrapped:
         assert bootstrapped.format == 3, "a newer format is used only once it is saved explicitly"
         save_format(bootstrapped.path, new)
         save_format(bootstrapped.path, 3)
     with open_data_directory(str(tmp_path), ONE, release=newer) as again:
         assert (again.format, again.cluster_id, again.founders) == (new, bootstrapped.cluster_id, bootstrapped.founders)
-    with pytest.raises(UnknownFormatError, match=f"format {new}, .* formats 1 to {CURRENT_RELEASE.highest}"):
+    with pytest.raises(UnknownFormatError, match=f"format {new}, .* formats 2 to {CURRENT_RELEASE.highest}"):
         open_data_directory(str(tmp_path), ONE)
 
 

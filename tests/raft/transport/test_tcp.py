@@ -18,7 +18,7 @@ from raft.interfaces import NodeId
 from raft.repeat_limiter import LOGGED_REASONS_MAX
 from raft.transport import tcp as tcp_links
 from raft.transport.frames import LENGTH
-from raft.transport.handshake import MAGIC, Handshake, Purpose, decode_handshake, encode_handshake
+from raft.transport.handshake import FULL_STOP_ADVICE, MAGIC, Handshake, Purpose, decode_handshake, encode_handshake
 from raft.transport.interfaces import FRAME_BYTES_MAX, PeerAddress
 from raft.transport.tcp import PENDING_MAX
 from tests.raft.transport.linked_nodes import (
@@ -250,22 +250,46 @@ AFTER_NEXT = Release("after next", CURRENT_RELEASE.highest + 1, CURRENT_RELEASE.
 
 async def test_only_nodes_of_adjacent_releases_can_link() -> None:
     nodes = old, next_one, after = LinkedNode(1), LinkedNode(2, release=NEXT), LinkedNode(3, release=AFTER_NEXT)
+    old.links.format_in_use = CURRENT_RELEASE.highest
     async with linked(*nodes):
         await until(lambda: all_up(old, next_one))
+        next_one.links.format_in_use = NEXT.highest
         await until(lambda: all_up(next_one, after))
-        with pytest.raises(
-            FormatRefusedError, match=f"format {CURRENT_RELEASE.highest + 1} is required, but node 1 runs release"
-        ):
+        with pytest.raises(FormatRefusedError, match=f"needs data format {NEXT.highest} .* node 1 uses format"):
             await after.links.dial(old.id, old.address)
         assert not all_up(old, after)
+
+
+@pytest.mark.parametrize(("old_id", "new_id"), [(1, 2), (2, 1)])
+@pytest.mark.parametrize("highest", [CURRENT_RELEASE.lowest - 1, CURRENT_RELEASE.lowest])
+async def test_only_the_node_that_is_upgraded_too_early_is_notified(old_id: int, new_id: int, highest: int) -> None:
+    """The old node may support the lowest format, because a node that is down can keep its cluster below it."""
+    old, new = LinkedNode(old_id, release=Release("old", 3, highest)), LinkedNode(new_id)
+    old.links.format_in_use = new.links.format_in_use = CURRENT_RELEASE.lowest - 1
+    old_errors, new_errors = list[Exception](), list[Exception]()
+    old.links.on_incompatible.subscribe(old_errors.append)
+    new.links.on_incompatible.subscribe(new_errors.append)
+    async with linked(old, new):
+        await until(lambda: new_errors)
+        assert (old_errors, new.events) == ([], [])
+    assert FULL_STOP_ADVICE in str(new_errors[0])
+
+
+@pytest.mark.parametrize("informed_id", [1, 2])
+async def test_the_previous_release_links_if_either_node_knows_that_the_lowest_format_is_in_use(informed_id) -> None:
+    nodes = {1: LinkedNode(1, release=Release("old", 3, CURRENT_RELEASE.lowest)), 2: LinkedNode(2)}
+    nodes[informed_id].links.format_in_use = CURRENT_RELEASE.lowest
+    async with linked(*nodes.values()):
+        await until(lambda: all_up(*nodes.values()))
+        assert nodes[2].events == ["up 1 disk 1"]
 
 
 @pytest.mark.parametrize(("old_id", "next_id"), [(1, 2), (2, 1)])
 async def test_a_node_that_lacks_the_format_in_use_is_notified_that_it_is_outdated(old_id: int, next_id: int) -> None:
     old, next_one = LinkedNode(old_id), LinkedNode(next_id, release=NEXT)
     errors: list[Exception] = []
-    old.links.on_outdated.subscribe(errors.append)
-    next_one.links.on_outdated.subscribe(lambda _: pytest.fail("this node supports the format"))
+    old.links.on_incompatible.subscribe(errors.append)
+    next_one.links.on_incompatible.subscribe(lambda _: pytest.fail("this node supports the format"))
     next_one.links.format_in_use = NEXT.highest
     async with linked(old, next_one):
         await until(lambda: errors)
@@ -274,7 +298,7 @@ async def test_a_node_that_lacks_the_format_in_use_is_notified_that_it_is_outdat
 
 async def test_a_node_of_another_cluster_cannot_mark_a_node_as_outdated() -> None:
     two = LinkedNode(2)
-    two.links.on_outdated.subscribe(lambda _: pytest.fail("the handshake came from another cluster"))
+    two.links.on_incompatible.subscribe(lambda _: pytest.fail("the handshake came from another cluster"))
     async with linked(two):
         two.links.set_peers({NodeId(3): ANYWHERE})
         with pytest.raises(GreetingRefusedError, match="cluster theirs, not to cluster ours"):

@@ -92,12 +92,19 @@ def test_the_last_node_of_a_cluster_activates_the_format_only_when_it_is_ready(t
         wait_until(lambda: persisted_format(first) == CURRENT_RELEASE.highest, what="the new format is in use")
 
 
+@pytest.mark.evidence
 def test_the_last_node_withholds_the_format_also_if_its_directory_was_emptied(tmp_path):
     (tmp_path / "failing.py").write_text(FAILS_AT_THE_LAST_STEP)
     with ProcessCluster(tmp_path) as cluster:
         first, second, last = cluster.nodes.values()
-        use_source(last, export_last_release())
+        for node in (first, second, last):
+            use_source(node, export_last_release())
         cluster.start()
+        wait_until(lambda: persisted_format(last) == LAST_FORMAT, what="the old format is in use")
+        for node in (first, second):
+            node.stop()
+            use_source(node, ROOT)
+            node.start()
         last.stop()
         shutil.rmtree(last.data)
 
