@@ -1,16 +1,15 @@
 """Framed responses, which keep a proxy from ending a request that is silent for a while.
 
-A client offers to read them with `X-Accept-Frames`. If its request came through a proxy, and the response is late, is
-streamed or has large headers, the node responds with status 200 and `MEDIA_TYPE`. The body is then a series of frames,
-each a big-endian u32 length and that many bytes. An empty frame is a heartbeat. The first other frame has the real
-status and headers as JSON, and the rest have the real body.
+A client offers to read them with `X-Accept-Frames: 2`, which names the version of this layout. If its request came
+through a proxy, and the response is late, is streamed or has large headers, the node responds with status 200 and
+`MEDIA_TYPE`. The body is then a series of frames, each a big-endian u32 length and that many bytes. An empty frame is a
+heartbeat. The first other frame has the real status and headers as JSON, and the rest have the real body.
 
 A SQL result is framed without a proxy too. If it fails after its status, the body ends with `ERROR_MARK` in place of a
 length, and a frame with the problem. It ends normally, because browsers and proxies may drop the end of an aborted one.
 
-A client that sends `X-Accept-Frames: 2` also gets the warnings that arose after the headers: the body is followed by
-`WARNINGS_MARK` and a frame with a JSON array of messages. Clients that send 1 would take the mark for a length. For
-those warnings, the queries of a topic are framed without a proxy too.
+If warnings arose after the headers, the body is followed by `WARNINGS_MARK` and a frame with a JSON array of messages.
+For those warnings, the queries of a topic are framed without a proxy too.
 """
 
 import asyncio
@@ -49,7 +48,7 @@ class FrameMiddleware:
         if not (_accepts_frames(scope) and (_needs_marks(scope) or may_frame(scope))):
             await self._app(scope, receive, send)
             return
-        writer = _FrameWriter(send, sends_warnings=_accepts_warnings(scope))
+        writer = _FrameWriter(send)
         heartbeats = start_task("response heartbeats", writer.send_heartbeats())
         try:
             await self._app(scope, receive, writer.send)
@@ -64,19 +63,14 @@ def may_frame(scope: Scope) -> bool:
 
 
 def _accepts_frames(scope: Scope) -> bool:
-    return scope["method"] != "HEAD" and b"x-accept-frames" in dict(scope["headers"])
-
-
-def _accepts_warnings(scope: Scope) -> bool:
-    return (b"x-accept-frames", b"2") in scope["headers"]
+    return scope["method"] != "HEAD" and (b"x-accept-frames", b"2") in scope["headers"]
 
 
 def _needs_marks(scope: Scope) -> bool:
     """Return whether an error or warnings may follow the body of the response."""
     if scope["path"] == f"{API}/sql":
         return True
-    is_query = _QUERY_PATH.fullmatch(scope["path"]) is not None and b"follow=" not in scope["query_string"]
-    return is_query and _accepts_warnings(scope)
+    return _QUERY_PATH.fullmatch(scope["path"]) is not None and b"follow=" not in scope["query_string"]
 
 
 def is_proxied(scope: Scope) -> bool:
@@ -87,9 +81,8 @@ def is_proxied(scope: Scope) -> bool:
 class _FrameWriter:
     """Sends one response, unchanged if it is complete and small by the time of the first heartbeat."""
 
-    def __init__(self, send: Send, *, sends_warnings: bool) -> None:
+    def __init__(self, send: Send) -> None:
         self._send = send
-        self._sends_warnings = sends_warnings
         self._lock = asyncio.Lock()
         self._is_framed = False
         self._needs_heartbeats = True
@@ -103,7 +96,7 @@ class _FrameWriter:
                 self._needs_heartbeats = False
                 await self._send({"type": "http.response.body", "body": ERROR_MARK, "more_body": True})
                 await self._send_frame(message["problem"], has_more=False)
-            elif self._is_framed and self._sends_warnings and message.get("warnings"):
+            elif self._is_framed and message.get("warnings"):
                 self._needs_heartbeats = False
                 await self._send({"type": "http.response.body", "body": WARNINGS_MARK, "more_body": True})
                 await self._send_frame(orjson.dumps(message["warnings"]), has_more=False)

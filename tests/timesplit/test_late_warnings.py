@@ -207,7 +207,7 @@ async def test_json_and_arrow_have_the_warnings(tmp_path):
 
 
 @pytest.mark.usefixtures("late_fault")
-async def test_a_released_client_gets_no_frame_that_it_does_not_know(tmp_path):
+async def test_only_a_client_that_names_the_version_of_the_frames_gets_them(tmp_path):
     async with serve_http(tmp_path) as address:
         assert WARNINGS_MARK not in await asyncio.to_thread(fetch_body, address, "csv", {"X-Accept-Frames": "1"})
         assert WARNINGS_MARK in await asyncio.to_thread(fetch_body, address, "csv", {"X-Accept-Frames": "2"})

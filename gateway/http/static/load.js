@@ -130,7 +130,7 @@ function createLoader() {
     const isText = source.codePage && (source.codePage !== "utf-8" || preview.questions.some((one) => one.answers.some(({ option }) => option === "encoding")));
     redraw(regions.report, make("div.line", {}, make("h3", {}, file.name), make("span.quiet", {}, describeFile(preview, isPart())),
       isText && select("code page", [...new Set([source.codePage, ...CODE_PAGES])].map((one) => [one, one]), source.codePage, useFile)),
-    ...(preview.warnings ?? []).map((text) => make("p.warns", { role: "alert" }, text)),
+    ...preview.warnings.map((text) => make("p.warns", { role: "alert" }, text)),
     renderAmbiguities(preview.questions.filter((one) => !preview.columns.some((column) => column.name === one.column)), resolve),
     renderRoles(preview, choices, applyChoices), renderColumns(preview, choices, findTargetTopic(), applyChoices), renderTimes(preview, drop.clientWidth - 2));
   }

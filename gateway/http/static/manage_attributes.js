@@ -11,7 +11,7 @@ import { TopicWarnings } from "./warnings.js";
 const TYPES = ["long", "double", "string", "boolean", "timestamp", "timestamp(s)", "timestamp(us)", "timestamp(ns)", "json"];
 const LISTS = { aggregates: " pre-aggregate this number, for faster charts", indexes: " index it, for faster lookups by value" };
 
-const getDeclaration = (topic, key) => (Object.hasOwn(topic.bindings ?? {}, key) ? topic.bindings : topic.declarations)[key];
+const getDeclaration = (topic, key) => (Object.hasOwn(topic.bindings, key) ? topic.bindings : topic.declarations)[key];
 
 /** Add an attribute, or change the one called `key`. */
 async function edit(path, topic, key) {

@@ -219,18 +219,18 @@ async def test_a_node_behind_a_proxy_catches_up_first_but_responds_without_a_quo
     async with three_nodes() as (_, _, _, node):
         for outage in (NotLeaderError(), asyncio.Event().wait):
             node.backups.catch_up.side_effect = outage
-            assert (await load(node, x_accept_frames="1", via="p")).status == 204
+            assert (await load(node, x_accept_frames="2", via="p")).status == 204
         monkeypatch.undo()
         node.backups.catch_up = lambda: node.access.add_acls([acl("User:bob", Operation.WRITE, "t", is_denied=True)])
-        assert (await load(node, x_accept_frames="1")).status == 204
-        assert (await load(node, x_accept_frames="1", via="p")).status == 403
+        assert (await load(node, x_accept_frames="2")).status == 204
+        assert (await load(node, x_accept_frames="2", via="p")).status == 403
 
 
 async def test_a_login_is_never_framed(monkeypatch):
     monkeypatch.setattr(response_frames, "HEADERS_BYTES_MAX", 0)
     async with three_nodes() as (_, first, _, _):
         client = Client(response_frames.FrameMiddleware(first.client.app))
-        found = [await client.post(f"{API}/{one}", {}, x_accept_frames="1", via="p") for one in ("login", "topics")]
+        found = [await client.post(f"{API}/{one}", {}, x_accept_frames="2", via="p") for one in ("login", "topics")]
         assert ["frames" in one.headers["content-type"] for one in found] == [False, True]
 
 
