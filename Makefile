@@ -7,8 +7,9 @@
 # make test-system           Install the test tools, with sudo, and run the remaining tests and the full type check.
 # make test-wheel            Run only the packaging tests, which install the wheel without constraints.txt.
 # make newest                Run `make test` with the newest dependencies, in an environment of its own.
-# make evidence              Run the long tests with fixed seeds, in groups. Resumes, unless ANEW=1. LIST=1 lists the groups.
+# make evidence              Run the long tests that gate a release, in groups. Resumes, unless ANEW=1. LIST=1 lists the groups.
 # make evidence ONLY=a,b     Run these groups, and install only their programs.
+# make interop               Run the groups for other programs whose area has changed, or with ALL=1 all. Accepts BASE and LIST.
 # make search                Search for faults with new seeds. Also accepts ONLY and LIST.
 # make docs                  Build the manual as a searchable site in build/docs. Fails on a broken link.
 # make flight-messages       Regenerate gateway/flight/protocol/ from Apache Arrow's .proto files.
@@ -66,7 +67,7 @@ PYRIGHT := env NODE_OPTIONS=--max-semi-space-size=128 $(BIN)/basedpyright --pyth
 
 KERNEL_SOURCES := $(wildcard store/native/*.[ch])
 
-.PHONY: demo quick test test-system test-types test-wheel changed-types quick-suite core-suite system-suite shake simulate fuzz hostile kills sync-kills remote-kills soak study headlines evidence search newest lint style install tools messages flight-messages manifests docs reference python-api clean
+.PHONY: demo quick test test-system test-types test-wheel changed-types quick-suite core-suite system-suite shake simulate fuzz hostile kills sync-kills remote-kills soak study headlines evidence interop search newest lint style install tools messages flight-messages manifests docs reference python-api clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -163,6 +164,9 @@ RUN_GROUPS = $(strip $(foreach name,$(SIZES),$(if $($(name)),EVIDENCE_$(name)=$(
 
 evidence: $(STAMPS)/dev
 	$(RUN_GROUPS) --only '$(ONLY)'
+
+interop: $(STAMPS)/dev
+	$(RUN_GROUPS) --interop $(if $(ALL),all,changed) $(BASE:%=--base %)
 
 search: SEEDS ?= 50
 search: $(STAMPS)/dev

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .groups import Group, list_files
-from .journal import Entry, compute_source_digest, read_entries, write_entries
+from .journal import Entry, compute_digests, read_entries, write_entries
 
 OUTCOMES = ("passed", "resumed", "skipped", "failed")
 
@@ -50,13 +50,16 @@ class GroupRunner:
         return GroupResult(group.name, time.monotonic() - start_s, entries, error)
 
     def _run_tests(self, group: Group) -> tuple[list[Entry], str]:
-        source, journal = compute_source_digest(self.root), self.journals / f"{group.name}.jsonl"
-        passed = [entry for entry in read_entries(journal) if self.resumes and entry.source == source]
+        digests = compute_digests(self.root, pages_are_source=group.reads_all_pages)
+        journal = self.journals / f"{group.name}.jsonl"
+        passed = [entry for entry in read_entries(journal) if self.resumes and digests.is_valid(entry)]
         self.journals.mkdir(parents=True, exist_ok=True)
         write_entries(journal, passed, "w")
         folder = Path(tempfile.mkdtemp(prefix="evidence-"))
         plan = {
-            "source": source,
+            "root": self.root,
+            "source": digests.source,
+            "pages": digests.pages,
             "files": list_files(group, self.groups, self.root / "tests"),
             "passed": {entry.test: entry.counts for entry in passed},
             "journal": journal,

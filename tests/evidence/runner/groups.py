@@ -1,4 +1,4 @@
-"""The groups of `make evidence` and of `make search`, in the order in which they run."""
+"""The groups of `make evidence`, `make interop` and `make search`, in the order in which they run."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -14,6 +14,12 @@ class Group:
     Paths are relative to tests/, and a file belongs to the group with its longest path. Each of `programs` is installed
     by tests/programs/install_NAME.sh. A group that `is_serial` runs one test at a time, because its faults and
     deadlines are in real time. In a command, `python` is the current interpreter.
+
+    The runner notices which pages of the manual the tests open themselves. If other processes read pages for them, as
+    nodes and builds do, the group needs `reads_all_pages`.
+
+    The `area` of a group of `make interop` has the prefixes of the source files whose changes select it, relative to
+    the repository's root.
     """
 
     name: str
@@ -24,6 +30,8 @@ class Group:
     marker: str = "evidence"
     options: str = ""
     command: str = ""
+    reads_all_pages: bool = False
+    area: str = ""
 
 
 SIMULATE = Group("simulate", "Simulated histories of every kind", "evidence/test_simulation_at_length.py")
@@ -35,7 +43,11 @@ PROPERTIES = Group(
     options="--hypothesis-profile thorough",
 )
 FLINK = Group(
-    "flink-patterns", "Random patterns against Flink CEP", "programs/test_flink_patterns.py", "kafka flink_patterns"
+    "flink-patterns",
+    "Random patterns against Flink CEP",
+    "programs/test_flink_patterns.py",
+    "kafka flink_patterns",
+    area="cep/model/pattern cep/operators/pattern query/patterns/ tests/programs/flink_",
 )
 HOSTILE = Group(
     "hostile",
@@ -44,7 +56,8 @@ HOSTILE = Group(
     is_serial=True,
 )
 
-EVIDENCE = (
+# These groups gate a release. They test Timesplit's own faults, its upgrades and the clients that CI uses.
+RELEASE_GROUPS = (
     Group("layers", "More seeds and larger cases of the layers' tests, and upgrades", "."),
     PROPERTIES,
     Group("planted-bugs", "Planted bugs, and the other checks of the simulators", "simulation"),
@@ -61,19 +74,14 @@ EVIDENCE = (
         "The console, the slow pages of the manual, and its site",
         "browser manual",
         "kafka shell_clients chromium",
+        reads_all_pages=True,
     ),
     Group(
         "image",
         "The container image, the wheel and the workflows",
         "docker/test_image.py test_packaging.py test_workflows.py",
         "debian shell_clients release_tools",
-    ),
-    Group(
-        "kubernetes",
-        "The Helm chart and the manifests with a real Kubernetes API server",
-        "docker/test_releases.py",
-        "kubernetes",
-        is_serial=True,
+        reads_all_pages=True,
     ),
     Group(
         "lowest",
@@ -87,39 +95,6 @@ EVIDENCE = (
         " timesplit/commands/test_erase_remote.py timesplit/commands/test_remote.py"
         " evidence/test_evicted_runs.py evidence/test_remote_processes.py",
         "seaweedfs",
-    ),
-    Group(
-        "other-clients",
-        "Old clients, and clients in Go, Rust and JavaScript",
-        "programs/test_old_clients.py programs/test_registry_clients.py programs/test_secure_programs.py"
-        " programs/test_removed_records.py programs/test_transactional_clients.py",
-        "kafka old_clients",
-    ),
-    Group(
-        "agents",
-        "Log shippers and metrics agents",
-        "programs/test_log_shippers.py programs/test_metrics_agents.py",
-        "shippers telegraf python",
-    ),
-    Group(
-        "programs",
-        "Stream processors, connectors and query engines",
-        "programs",
-        "kafka shell_clients java debezium mirror flink spark old_java iceberg jdbc python seaweedfs",
-    ),
-    Group(
-        "postgres",
-        "The PostgreSQL listener with drivers, pgbouncer and Superset, and against PostgreSQL",
-        "programs/test_postgres_clients.py programs/test_postgres_drivers.py programs/test_superset.py"
-        " gateway/postgres/reference",
-        "kafka pgjdbc pgx postgres_clients superset",
-    ),
-    FLINK,
-    Group(
-        "benchmarks",
-        "Every benchmark at a tiny size",
-        "benchmarks",
-        "clickhouse kafka mirror questdb quix seaweedfs chromium",
     ),
     Group(
         "processes",
@@ -192,6 +167,60 @@ EVIDENCE = (
     Group("soak", "Three aged nodes under load and leader kills", "evidence/test_soak.py", is_serial=True),
 )
 
+KAFKA_AREA = "gateway/kafka/ gateway/wire/ sharding/groups/ sharding/transactions/"
+# These groups test with other programs. They run every week, and after changes to their area.
+INTEROP_GROUPS = (
+    Group(
+        "other-clients",
+        "Old clients, and clients in Go, Rust and JavaScript",
+        "programs/test_old_clients.py programs/test_registry_clients.py programs/test_secure_programs.py"
+        " programs/test_removed_records.py programs/test_transactional_clients.py",
+        "kafka old_clients",
+        area=f"{KAFKA_AREA} gateway/authentication/ gateway/registry/ tests/programs/old_clients/",
+    ),
+    Group(
+        "agents",
+        "Log shippers and metrics agents",
+        "programs/test_log_shippers.py programs/test_metrics_agents.py",
+        "shippers telegraf python",
+        area="gateway/http/influx/ gateway/kafka/apis/produce.py store/decoding/line_protocol.py",
+    ),
+    Group(
+        "programs",
+        "Stream processors, connectors and query engines",
+        "programs",
+        "kafka shell_clients java debezium mirror flink spark old_java iceberg jdbc python seaweedfs",
+        area=f"{KAFKA_AREA} gateway/flight/ gateway/http/iceberg_catalog.py sharding/iceberg/ store/decoding/"
+        " store/runs/ timesplit/iceberg/",
+    ),
+    Group(
+        "postgres",
+        "The PostgreSQL listener with drivers, pgbouncer and Superset, and against PostgreSQL",
+        "programs/test_postgres_clients.py programs/test_postgres_drivers.py programs/test_superset.py"
+        " gateway/postgres/reference",
+        "kafka pgjdbc pgx postgres_clients superset",
+        area="gateway/postgres/ query/sql/passes/translation/ tests/programs/node_postgres/ tests/programs/pg"
+        " tests/programs/postgres_node.py tests/programs/superset.txt",
+    ),
+    FLINK,
+    Group(
+        "benchmarks",
+        "Every benchmark at a tiny size",
+        "benchmarks",
+        "clickhouse kafka mirror questdb quix seaweedfs chromium",
+        area="benchmarks/",
+    ),
+    Group(
+        "kubernetes",
+        "The Helm chart and the manifests with a real Kubernetes API server",
+        "docker/test_releases.py",
+        "kubernetes",
+        is_serial=True,
+        area="docker/helm/ docker/kubernetes/ docs/operations/kubernetes.md tests/docker/ timesplit/kubernetes/",
+    ),
+)
+GROUPS = (*RELEASE_GROUPS, *INTEROP_GROUPS)
+
 
 def list_searches(first_seed: int) -> Sequence[Group]:
     return (
@@ -209,9 +238,25 @@ def list_searches(first_seed: int) -> Sequence[Group]:
 
 def list_files(group: Group, groups: Iterable[Group], tests: Path) -> list[Path]:
     """Return the test files of a group. Groups with the same marker share no file."""
-    owners = {tests / path: one for one in groups if one.marker == group.marker for path in one.paths.split()}
-    return [
-        file
-        for file in sorted(tests.rglob("test_*.py"))
-        if next((owners[path] for path in (file, *file.parents) if path in owners), None) == group
-    ]
+    owners = _map_owners(groups, group.marker, tests)
+    return [file for file in sorted(tests.rglob("test_*.py")) if _find_owner(file, owners) == group]
+
+
+def select_interop_groups(changed_files: Sequence[str]) -> list[Group]:
+    """Return the groups of `make interop` whose area, tests or installation scripts have changed."""
+    owners = _map_owners(GROUPS, "evidence", Path("tests"))
+    selected = []
+    for group in INTEROP_GROUPS:
+        installers = [f"tests/programs/install_{name}.sh" for name in group.programs.split()]
+        prefixes = (*group.area.split(), *installers)
+        if any(name.startswith(prefixes) or _find_owner(Path(name), owners) == group for name in changed_files):
+            selected.append(group)
+    return selected
+
+
+def _map_owners(groups: Iterable[Group], marker: str, tests: Path) -> dict[Path, Group]:
+    return {tests / path: group for group in groups if group.marker == marker for path in group.paths.split()}
+
+
+def _find_owner(file: Path, owners: dict[Path, Group]) -> Group | None:
+    return next((owners[path] for path in (file, *file.parents) if path in owners), None)

@@ -1,4 +1,4 @@
-"""Files with one line for each finished test, and the digest of the source tree for which a line is valid."""
+"""Files with one line for each finished test, and the digests of the files for which a line is valid."""
 
 import hashlib
 import json
@@ -8,15 +8,32 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+# The suffixes of the pages of the manual and of their images.
+PAGE_SUFFIXES = (".md", ".png", ".svg")
+
 
 class Entry(NamedTuple):
-    """`outcome` is passed, failed, skipped or resumed. `counts` are the test's properties, such as its faults."""
+    """`outcome` is passed, failed, skipped or resumed. `counts` are the test's properties, such as its faults.
+
+    `source` is the digest of the source, and `pages` has the digest of each page that the test may have read.
+    """
 
     source: str
+    pages: dict[str, str]
     test: str
     outcome: str
     counts: dict[str, float]
     skip_reason: str = ""
+
+
+class Digests(NamedTuple):
+    """The digest of each page, and one digest of all other files and of Python's version."""
+
+    source: str
+    pages: dict[str, str]
+
+    def is_valid(self, entry: Entry) -> bool:
+        return entry.source == self.source and entry.pages.items() <= self.pages.items()
 
 
 def read_entries(path: Path) -> list[Entry]:
@@ -32,11 +49,20 @@ def write_entries(path: Path, entries: list[Entry], mode: str = "a") -> None:
         file.writelines(json.dumps(entry) + "\n" for entry in entries)
 
 
-def compute_source_digest(root: Path) -> str:
-    """Hash the files that Git does not ignore, whether committed or not, and Python's version."""
+def compute_digests(root: Path, *, pages_are_source: bool) -> Digests:
+    """Hash the files that Git does not ignore, whether committed or not."""
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-    digest = hashlib.sha256(sys.version.encode())
+    source, pages = hashlib.sha256(sys.version.encode()), {}
     for name in sorted(subprocess.check_output(command, cwd=root, text=True).split("\0")):
-        if (root / name).is_file():
-            digest.update(name.encode() + hashlib.sha256((root / name).read_bytes()).digest())
-    return digest.hexdigest()[:16]
+        if not (root / name).is_file():
+            continue
+        digest = hashlib.sha256((root / name).read_bytes()).hexdigest()[:16]
+        if _is_page(name) and not pages_are_source:
+            pages[name] = digest
+        else:
+            source.update(f"{name}\0{digest}".encode())
+    return Digests(source.hexdigest()[:16], pages)
+
+
+def _is_page(name: str) -> bool:
+    return name.endswith(PAGE_SUFFIXES if name.startswith("docs/") else ".md")

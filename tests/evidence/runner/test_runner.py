@@ -1,15 +1,18 @@
-"""The groups cover every test file once, and a run continues after a failure and resumes."""
+"""The groups cover every test file once, changes select and discard the right ones, and a run resumes."""
 
+import re
 import subprocess
 from dataclasses import replace
 
 import pytest
+import yaml
 
 from tests.evidence.__main__ import ROOT, main, run_groups
 from tests.support.tiers import list_rounds
 
 from .execution import GroupRunner
-from .groups import EVIDENCE, Group, list_files, list_searches
+from .groups import GROUPS, INTEROP_GROUPS, RELEASE_GROUPS, Group, list_files, list_searches, select_interop_groups
+from .journal import compute_digests, read_entries
 
 TESTS = ROOT / "tests"
 SAMPLE = """
@@ -24,6 +27,23 @@ def test_passes(record_property): record_property("kills", 2)
 def test_fails(): assert False
 def test_fails_in_teardown(broken): pass
 def test_skips(): pytest.skip("needs root")
+"""
+READERS = """
+from pathlib import Path
+
+import pytest
+
+import helper
+
+IMPORTED = Path("docs/imported.md").read_text()
+
+@pytest.fixture(scope="module")
+def guide():
+    return Path("README.md").read_text()
+
+def test_before_the_fixture(): pass
+def test_sets_up_the_fixture(guide): pass
+def test_shares_the_fixture(guide): pass
 """
 GROUP = Group("sample", "", ".", is_serial=True, marker="")
 
@@ -43,15 +63,15 @@ def runner(tmp_path, monkeypatch):
 
 
 def test_every_test_file_is_in_exactly_one_group():
-    groups = [group for group in EVIDENCE if group.marker == "evidence"]
+    groups = [group for group in GROUPS if group.marker == "evidence"]
     paths = [path for group in groups for path in group.paths.split()]
     assert len(paths) == len(set(paths))
-    files = [file for group in groups for file in list_files(group, EVIDENCE, TESTS)]
+    files = [file for group in groups for file in list_files(group, GROUPS, TESTS)]
     assert sorted(files) == sorted(TESTS.rglob("test_*.py"))
 
 
 def test_the_paths_and_the_programs_of_every_group_exist():
-    for group in (*EVIDENCE, *list_searches(0)):
+    for group in (*GROUPS, *list_searches(0)):
         paths = [*group.paths.split(), *(f"programs/install_{name}.sh" for name in group.programs.split())]
         assert [path for path in paths if not (TESTS / path).exists()] == []
 
@@ -70,6 +90,93 @@ def test_a_run_skips_only_the_tests_that_have_passed_on_the_same_source(runner):
     assert run() == "resumed"
     (runner.root / "new.py").touch()
     assert run() == "passed"
+
+
+def test_a_changed_page_discards_only_the_passes_of_tests_that_may_have_read_it(runner):
+    pages = ("README.md", "docs/imported.md", "docs/helper.md", "docs/foreign.md", "docs/unread.md", "docs/unread.png")
+    (runner.root / "docs").mkdir()
+    for page in pages:
+        (runner.root / page).write_text("before")
+    (runner.root / "helper.py").write_text("import pathlib; pathlib.Path('docs/helper.md').read_text()")
+    # This module has no tests, and is the first to import the helper.
+    (runner.root / "tests" / "test_foreign.py").write_text("import helper; open('docs/foreign.md').close()")
+    (runner.root / "tests" / "test_sample.py").write_text(READERS)
+
+    def run_after_changing(*changed_pages):
+        for page in changed_pages:
+            (runner.root / page).write_text("after")
+        return [entry.outcome for entry in runner.run(GROUP).entries]
+
+    assert run_after_changing() == ["passed"] * 3
+    unrelated_pages = ("docs/foreign.md", "docs/unread.md", "docs/unread.png", "docs/new.md")
+    assert run_after_changing("README.md", *unrelated_pages) == ["resumed", "passed", "passed"]
+    for entry in read_entries(runner.journals / "sample.jsonl"):
+        assert entry.pages.keys() - {"README.md"} == {"docs/imported.md", "docs/helper.md"}
+
+
+@pytest.mark.parametrize(
+    ("changed", "is_source"),
+    [("docs/new.md", False), ("CHANGELOG.md", False), ("docs/tooling/conf.py", True), ("static/logo.svg", True)],
+)
+def test_a_page_is_source_only_for_a_group_that_reads_all_pages(runner, changed, is_source):
+    def compute_sources():
+        return [compute_digests(runner.root, pages_are_source=value).source for value in (False, True)]
+
+    before = compute_sources()
+    (runner.root / changed).parent.mkdir(parents=True, exist_ok=True)
+    (runner.root / changed).touch()
+    assert [old != new for old, new in zip(before, compute_sources(), strict=True)] == [is_source, True]
+
+
+def test_a_group_whose_nodes_serve_the_manual_reads_all_pages():
+    """The runner cannot see what a node opens."""
+    for group in GROUPS:
+        for file in list_files(group, GROUPS, TESTS) if group.marker == "evidence" else ():
+            text = file.read_text()
+            if re.search(r'["}]/manual\b|name="Manual"', text) and re.search(r"mark\.evidence|sampled\(", text):
+                assert group.reads_all_pages, f"{file} requests the manual."
+
+
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        ("raft/formats.py", []),
+        ("docs/guides/sql.md", []),
+        ("gateway/kafka/dispatch.py", ["other-clients", "programs"]),
+        ("gateway/postgres/deleted.py", ["postgres"]),
+        ("tests/programs/test_superset.py", ["postgres"]),
+        ("tests/benchmarks/test_mix.py", ["benchmarks"]),
+        ("tests/programs/install_telegraf.sh", ["agents", "programs"]),
+    ],
+)
+def test_a_changed_file_selects_the_groups_of_its_area(changed, expected):
+    assert [group.name for group in select_interop_groups([changed])] == expected
+
+
+def test_exactly_the_groups_for_other_programs_have_an_area_and_its_files_exist():
+    assert [group for group in GROUPS if group.area] == list(INTEROP_GROUPS)
+    files = subprocess.check_output(["git", "ls-files"], cwd=ROOT, text=True)
+    assert [prefix for group in GROUPS for prefix in group.area.split() if f"\n{prefix}" not in files] == []
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ([], [group.name for group in RELEASE_GROUPS]),
+        (["--interop", "all"], [group.name for group in INTEROP_GROUPS]),
+        (["--interop", "changed"], ["benchmarks"]),
+        (["--only", "soak,agents"], ["soak", "agents"]),
+    ],
+)
+def test_the_options_choose_the_groups(monkeypatch, capsys, arguments, expected):
+    monkeypatch.setattr("tests.evidence.__main__.list_changed_files", lambda _base: ["benchmarks/soak.py"])
+    assert main(["--list", *arguments]) == 0
+    assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == expected
+
+
+def test_the_weekly_workflow_runs_every_group_for_other_programs():
+    workflow = yaml.safe_load((ROOT / ".github" / "workflows" / "interop.yml").read_text())
+    assert workflow["jobs"]["test"]["strategy"]["matrix"]["group"] == [group.name for group in INTEROP_GROUPS]
 
 
 def test_a_run_continues_after_failures_and_installs_only_the_programs_of_its_groups(runner, capsys):
