@@ -9,7 +9,7 @@ from typing import Protocol
 
 
 class MoveKind(StrEnum):
-    """What a move changes. REMOVE deletes shards that have no partitions, and FILE moves a copy of a run."""
+    """What a move changes. REMOVE deletes a shard that has no partitions, and FILE moves a copy of a run."""
 
     REPLICA = "replica"
     LEADER = "leader"
@@ -35,7 +35,7 @@ class MoveCause(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MoveDescription:
-    """A planned or running move of shards that move together.
+    """A planned or running move. `shard_ids` has the one shard that moves, and is empty for a move of files.
 
     `source` and `destination` are node ids, or -1 if there is none. `size_bytes` is the amount to copy. `reason` is a
     sentence that names no topic, so only `topics` needs to be filtered by ACLs. `started_ms` is 0 for a planned move

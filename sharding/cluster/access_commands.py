@@ -1,6 +1,6 @@
 """Catalog log commands for users, ACLs and quotas (types 144 to 159).
 
-They need data format 6. The proposer (`access`) validates them. An error that depends on the replicated state is
+The proposer (`access`) validates them. An error that depends on the replicated state is
 returned as the command's result. A standby takes its users, ACLs and quotas only from its primary (`FollowAccess`).
 """
 
@@ -63,7 +63,7 @@ class SetCredential(StructCommand, frozen=True):
 class RemoveCredential(StructCommand, frozen=True, omit_defaults=True):
     """Remove a user's SCRAM credential for one mechanism. The result is False if there was none.
 
-    With `suspends_views` (data format 9), removing the last one suspends the materialized views that the user owns.
+    With `suspends_views`, removing the last one suspends the materialized views that the user owns.
     """
 
     TYPE: ClassVar[int] = 147
@@ -119,7 +119,7 @@ class ChangeSettings(StructCommand, frozen=True):
 
 
 class ChooseSessionSecret(StructCommand, frozen=True):
-    """Set the secret of session tokens, unless the cluster has one. Data format 8."""
+    """Set the secret of session tokens, unless the cluster has one."""
 
     TYPE: ClassVar[int] = 150
 

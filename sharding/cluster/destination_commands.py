@@ -1,4 +1,4 @@
-"""The catalog log command for the destination of a topic. It needs data format 7."""
+"""The catalog log command for the destination of a topic."""
 
 from typing import TYPE_CHECKING, ClassVar
 

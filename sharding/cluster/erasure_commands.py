@@ -1,4 +1,4 @@
-"""The catalog's log commands for erasure ledgers. They need data format 8, and may be repeated."""
+"""The catalog's log commands for erasure ledgers. They may be repeated."""
 
 from typing import TYPE_CHECKING, ClassVar, Final
 

@@ -1,4 +1,4 @@
-"""The catalog's log commands for Iceberg tables, types 214 to 217. They need data format 7, and may be repeated."""
+"""The catalog's log commands for Iceberg tables, types 214 to 217. They may be repeated."""
 
 from typing import TYPE_CHECKING, ClassVar, Final
 
@@ -58,8 +58,7 @@ class CommitTable(StructCommand, frozen=True):
     """Compare and set a table's metadata file. The result is whether `table` is now the topic's record.
 
     It is rejected if the table's runs were listed at a later position. The `unused_copies` are retired with the usual
-    delay, and the metadata files in `unused_keys` without one. A topic without field ids takes the table's `field_ids`
-    (data format 8).
+    delay, and the metadata files in `unused_keys` without one. A topic without field ids takes the table's `field_ids`.
     """
 
     TYPE: ClassVar[int] = 216
@@ -95,7 +94,7 @@ class CommitTable(StructCommand, frozen=True):
 
 
 class RequestFieldIds(StructCommand, frozen=True):
-    """Give field ids to a topic that has runs without them, unless its table supplies them (data format 8)."""
+    """Give field ids to a topic that has runs without them, unless its table supplies them."""
 
     TYPE: ClassVar[int] = 217
 

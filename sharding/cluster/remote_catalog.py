@@ -1,4 +1,4 @@
-"""The catalog's records of the objects in the bucket. They need data format 7. Pure.
+"""The catalog's records of the objects in the bucket. Pure.
 
 An object is *pending* from before its PUT, *listed* once it is verified and belongs to a split or a pack, and *retired*
 until it is deleted. A key is never reused. Every replica inserts records in log order, so snapshots are equal.
@@ -184,7 +184,7 @@ class Marker(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Adoption(msgspec.Struct, array_like=True, frozen=True):
-    """The last adoption or recovery. Data format 8.
+    """The last adoption or recovery.
 
     Every later key contains `tag`, so that a sweep can distinguish this cluster's late PUTs from the objects of another
     copy.
@@ -207,8 +207,8 @@ class RemoteCatalog(msgspec.Struct, array_like=True, dict=True):
     its last upload or seal, by which a recovery finds the entries of a deposed leader that contradict a pack or a run.
 
     `topics` has only the topics with listed objects. A merge or an erasure can retire all of a topic's objects at once,
-    so `emptied_topics` keeps the `evicted_end` of the others. Replicas must agree on it, so the catalog sets
-    `forgets_emptied_topics` for as long as its data format admits releases that lack it.
+    so `emptied_topics` keeps the `evicted_end` of the others. Before data format 10 it was forgotten, so the
+    catalog sets `forgets_emptied_topics` while it replays commands of that time.
     """
 
     url: str = ""

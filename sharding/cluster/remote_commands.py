@@ -1,4 +1,4 @@
-"""The catalog's log commands for the bucket, types 200 to 219 and 237. They need data format 7, and are repeatable."""
+"""The catalog's log commands for the bucket, types 200 to 219 and 237. They are repeatable."""
 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar, Final
@@ -246,8 +246,8 @@ class ForgetObjects(StructCommand, frozen=True):
     """Remove the records of retired objects that have been deleted.
 
     `is_versioned` means that the bucket keeps versions now, which also applies to objects that it got before.
-    `versioned_unknown` (data format 8) are objects without a record whose deletion may leave an old version.
-    `has_false_versions` (data format 8) means that the store never kept versions, whatever earlier uploads recorded.
+    `versioned_unknown` are objects without a record whose deletion may leave an old version.
+    `has_false_versions` means that the store never kept versions, whatever earlier uploads recorded.
     """
 
     TYPE: ClassVar[int] = 207
@@ -326,7 +326,7 @@ class SetMarker(StructCommand, frozen=True):
 
 
 class AdoptObjects(StructCommand, frozen=True):
-    """Record whether sweeps keep the objects that are unknown now. `token` is random. Data format 8."""
+    """Record whether sweeps keep the objects that are unknown now. `token` is random."""
 
     TYPE: ClassVar[int] = 237
 

@@ -1,4 +1,4 @@
-"""Catalog log commands for the sources of a topic. They need data format 7."""
+"""Catalog log commands for the sources of a topic."""
 
 from typing import TYPE_CHECKING, ClassVar, Final
 

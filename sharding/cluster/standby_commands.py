@@ -1,4 +1,4 @@
-"""Catalog log commands that change a cluster's role, and a standby's topics and users. They need data format 11.
+"""Catalog log commands that change a cluster's role, and a standby's topics and users.
 
 Each result is an error or None, unless the command says otherwise. A command with a `writer` fails if that writer has
 lost its right, so a client that outlives a promotion changes nothing.

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from sharding.api.cluster import ReassignmentDescription, ReplicaAssignment, ShardMove
+from sharding.api.cluster import ReassignmentDescription, ReplicaAssignment
 from sharding.errors import InvalidRequestError
 
 
@@ -48,11 +48,11 @@ class FakeClusterAdmin:
         self.target_replicas.append((0, [replication_factor]))
         return [1]
 
-    async def move_shard(self, shard_id: int, replicas: Sequence[int]) -> ShardMove:
+    async def move_shard(self, shard_id: int, replicas: Sequence[int]) -> list[str]:
         if shard_id != 1:
             raise InvalidRequestError(f"no shard {shard_id}")
         self.target_replicas.append((shard_id, list(replicas)))
-        return ShardMove([1, 2], ["secret", "t"])
+        return ["secret", "t"]
 
     async def remove_node(self, node_id: int) -> None:
         await self._begin()

@@ -79,8 +79,6 @@ async def stream_cluster(folder, size, configs=None, **settings):
     cluster = Cluster(folder, size, balance_ms=0, **settings)
     try:
         await cluster.start(*cluster.disks)
-        if configs and "replicas" in configs:
-            await cluster.until(lambda: all(one.node.catalog.allows_spread_streams for one in cluster.running))
         await cluster.create(**(configs or {}))
         await cluster.produce(4)
         yield cluster

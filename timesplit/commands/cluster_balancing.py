@@ -216,12 +216,7 @@ def move(shard: int, to: str, address: NodeTarget, *, is_json: bool) -> None:
     if is_json:
         show_json(found)
         return
-    shard_ids = cast("list[int]", found["shards"])
-    click.echo(f"Moving {format_names('shard', shard_ids)} to {format_names('node', replicas)}.")
-    if others := [one for one in shard_ids if one != shard]:
-        click.echo(
-            f"This includes {format_count(len(others), 'other shard')}, because a stream's shards stay together."
-        )
+    click.echo(f"Moving shard {shard} to {format_names('node', replicas)}.")
     if topics := cast("list[str]", found.get("topics", [])):
         click.echo(f"Partitions of these topics move: {', '.join(topics)}.")
 

@@ -115,13 +115,11 @@ class ClusterEndpoints:
         """Move a shard to other nodes."""
         body = await self.admission.read_json(request, ReplicasWanted)
         shard_id: int = request.path_params["shard"]
-        moved = await self.node.cluster_admin.move_shard(shard_id, body.replicas)
+        topics = await self.node.cluster_admin.move_shard(shard_id, body.replicas)
         nodes = ", ".join(map(str, body.replicas))
-        audit_success(request, *(f"move shard {one} to nodes {nodes}" for one in moved.shard_ids))
+        audit_success(request, f"move shard {shard_id} to nodes {nodes}")
         may_describe = get_request_access(request).may_describe
-        return JSONResponse(
-            {"shards": list(moved.shard_ids), "topics": [name for name in moved.topics if may_describe(name)]}, 202
-        )
+        return JSONResponse({"shards": [shard_id], "topics": [name for name in topics if may_describe(name)]}, 202)
 
     @ApiRoute(
         "GET /cluster",

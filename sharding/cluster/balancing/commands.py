@@ -1,4 +1,4 @@
-"""The partition manager's commands in the catalog's log, types 180 to 189. They need data format 7.
+"""The partition manager's commands in the catalog's log, types 180 to 189.
 
 Moves and drains are compare-and-set, so that a deposed manager or a second operator cannot act on an outdated catalog.
 """
@@ -17,7 +17,7 @@ OPTIONAL_CAUSES: Final = frozenset({MoveCause.DISK, MoveCause.BALANCE})
 
 
 class StartMove(StructCommand, frozen=True):
-    """Change the replicas of all shards of a group, or with `is_leader_move` only their order, and record why.
+    """Change the replicas of shards, or with `is_leader_move` only their order, and record why.
 
     The result is False, and nothing changes, if a shard has another version, the destination is draining or gone, or
     an optional move has been forbidden in the meantime.

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from .layout import Group, Layout
+from .layout import Layout, ShardLayout
 from .reports import BYTE_S
 
 START_TOLERANCE: Final = 0.10
@@ -35,9 +35,9 @@ FOLLOWER_CANDIDATES_MAX: Final = 64
 
 
 class ReplicaShift(NamedTuple):
-    """A move of a group's replica. `ratio` is the source's load divided by the mean."""
+    """A move of a shard's replica. `ratio` is the source's load divided by the mean."""
 
-    group: Group
+    shard: ShardLayout
     source: int
     destination: int
     ratio: float
@@ -56,25 +56,25 @@ def _is_uneven(high: float, low: float, mean: float, tolerance: float) -> bool:
     return high > mean * (1 + tolerance) or low < mean * (1 - tolerance)
 
 
-def find_replica_shift(layout: Layout, groups: Sequence[Group], tolerance: float) -> ReplicaShift | None:
-    """Find a move of one of `groups` from the busiest possible node to the least busy possible one."""
+def find_replica_shift(layout: Layout, shards: Sequence[ShardLayout], tolerance: float) -> ReplicaShift | None:
+    """Find a move of one of `shards` from the busiest possible node to the least busy possible one."""
     mean = layout.compute_mean_usage()
     nodes = sorted(layout.usable, key=layout.compute_usage)
     for source in reversed(nodes):
         high = layout.compute_usage(source)
-        held = [one for one in groups if source in one.nodes and one.weight > WEIGHT_MIN * mean]
+        held = [one for one in shards if source in one.nodes and one.weight > WEIGHT_MIN * mean]
         for destination in nodes:
             low = layout.compute_usage(destination)
             if low >= high or not _is_uneven(high, low, mean, tolerance):
                 break
             gains = {
-                group: high - max(after, layout.compute_usage(source, -group.weight))
-                for group in held
-                if (after := layout.compute_usage(destination, group.weight)) <= high - MARGIN * mean
-                and _may_shift(layout, group, source, destination)
+                shard: high - max(after, layout.compute_usage(source, -shard.weight))
+                for shard in held
+                if (after := layout.compute_usage(destination, shard.weight)) <= high - MARGIN * mean
+                and _may_shift(layout, shard, source, destination)
             }
             if gains:
-                # A group that is already moving would have to wait, and would be copied twice.
+                # A shard that is already moving would have to wait, and would be copied twice.
                 ranks = {
                     one: (not one.is_busy, gain / (one.size_bytes + MOVE_COST_BYTES)) for one, gain in gains.items()
                 }
@@ -83,27 +83,27 @@ def find_replica_shift(layout: Layout, groups: Sequence[Group], tolerance: float
     return None
 
 
-def _may_shift(layout: Layout, group: Group, source: int, destination: int) -> bool:
+def _may_shift(layout: Layout, shard: ShardLayout, source: int, destination: int) -> bool:
     return (
-        destination not in group.nodes
-        and not layout.is_resting(group.moved_ms, destination)
-        and layout.fits(destination, group.size_bytes)
-        and layout.score_move(group, source, destination) <= layout.score_group(group)
+        destination not in shard.nodes
+        and not layout.is_resting(shard.moved_ms, destination)
+        and layout.fits(destination, shard.size_bytes)
+        and layout.score_move(shard, source, destination) <= layout.score_shard(shard)
     )
 
 
 class LeaderLoads:
     """Each usable node's whole load and the weight that it leads, and the leaderships that it could pass on."""
 
-    def __init__(self, layout: Layout, groups: Sequence[Group]) -> None:
-        """Only the leaders of `groups` may move."""
+    def __init__(self, layout: Layout, shards: Sequence[ShardLayout]) -> None:
+        """Only the leaders of `shards` may move."""
         self._layout = layout
         self._order = layout.order
         self._cores = cores = {one: layout.get_cores(one) for one in layout.usable}
         self._loads = dict.fromkeys(cores, 0.0)
         self._led = dict.fromkeys(cores, 0.0)
         self._movable: dict[int, list[int]] = defaultdict(list)
-        movable = {shard_id for group in groups for shard_id in group.shard_ids}
+        movable = {shard.shard_id for shard in shards}
         for shard_id, replicas in layout.order.items():
             usable = [one for one in replicas if one in cores]
             for node_id in usable:
@@ -242,7 +242,7 @@ class LeaderLoads:
         return self._layout.weights[shard_id].leader / self._cores[node_id]
 
 
-def find_follower_shift(layout: Layout, groups: Sequence[Group], loads: LeaderLoads) -> ReplicaShift | None:
+def find_follower_shift(layout: Layout, shards: Sequence[ShardLayout], loads: LeaderLoads) -> ReplicaShift | None:
     """Find a move of a follower that unloads a node which the leaders' moves have left far above the mean.
 
     With few shards, some node must lead more of them than the others, and should then have fewer replicas.
@@ -251,32 +251,33 @@ def find_follower_shift(layout: Layout, groups: Sequence[Group], loads: LeaderLo
     high = loads.get_node_load(source)
     if high <= loads.mean * (1 + FOLLOWER_TOLERANCE):
         return None
-    peaks: dict[tuple[Group, int], float] = {}
-    for group in groups:
-        is_follower = all(source in layout.order[one][1:] for one in group.shard_ids)
-        if not is_follower or not _repays_copy(layout, group):
+    peaks: dict[tuple[ShardLayout, int], float] = {}
+    for shard in shards:
+        is_follower = source in layout.order[shard.shard_id][1:]
+        if not is_follower or not _repays_copy(layout, shard):
             continue
-        load = sum(layout.loads[one].replica for one in group.shard_ids)
+        load = layout.loads[shard.shard_id].replica
         for destination in layout.usable:
             after = loads.get_node_load(destination) + load / layout.get_cores(destination)
             peak = max(after, high - load / layout.get_cores(source))
-            if peak <= high - MARGIN * loads.mean and _may_shift(layout, group, source, destination):
-                peaks[group, destination] = peak
+            if peak <= high - MARGIN * loads.mean and _may_shift(layout, shard, source, destination):
+                peaks[shard, destination] = peak
     if not peaks:
         return None
     mean = layout.compute_mean_usage()
-    lightest = min((one.weight for one in groups if one.weight > WEIGHT_MIN * mean), default=0.0)
+    lightest = min((one.weight for one in shards if one.weight > WEIGHT_MIN * mean), default=0.0)
     # No move gains `MARGIN` between two nodes that are this close, so `find_replica_shift` will not react.
     gap_max = lightest / max(map(layout.get_cores, layout.usable)) + MARGIN / 2 * mean
-    for group, destination in sorted(peaks, key=peaks.__getitem__)[:FOLLOWER_CANDIDATES_MAX]:
-        added = {source: -group.weight, destination: group.weight}
+    for shard, destination in sorted(peaks, key=peaks.__getitem__)[:FOLLOWER_CANDIDATES_MAX]:
+        added = {source: -shard.weight, destination: shard.weight}
         usages = [layout.compute_usage(one, added.get(one, 0.0)) for one in layout.usable]
         if max(usages) - min(usages) <= gap_max:
-            return ReplicaShift(group, source, destination, high / loads.mean)
+            return ReplicaShift(shard, source, destination, high / loads.mean)
     return None
 
 
-def _repays_copy(layout: Layout, group: Group) -> bool:
+def _repays_copy(layout: Layout, shard: ShardLayout) -> bool:
     """Return whether a replica uses more CPU during its rest than its copy costs. An idle one never does."""
-    cores = sum(layout.measured[one].cores for one in group.shard_ids if one in layout.measured)
-    return cores * layout.policy.rest_ms / 1000 > (group.size_bytes + MOVE_COST_BYTES) * BYTE_S
+    measured = layout.measured.get(shard.shard_id)
+    cores = 0.0 if measured is None else measured.cores
+    return cores * layout.policy.rest_ms / 1000 > (shard.size_bytes + MOVE_COST_BYTES) * BYTE_S

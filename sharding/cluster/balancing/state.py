@@ -1,4 +1,4 @@
-"""The partition manager's part of the catalog. It stays empty before data format 7, and only log commands change it."""
+"""The partition manager's part of the catalog. Only log commands change it."""
 
 import msgspec
 
@@ -6,7 +6,7 @@ from ...api.balancing import MoveCause
 
 
 class MoveRecord(msgspec.Struct, array_like=True, frozen=True):
-    """The latest automatic move of a shard's replica. The shards of a group have equal records."""
+    """The latest automatic move of a shard's replica."""
 
     cause: MoveCause
     source: int

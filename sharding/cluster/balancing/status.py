@@ -1,11 +1,11 @@
 """Describes the nodes' loads and the running and planned moves for operators. Does no I/O."""
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
 from ...api.balancing import BalanceStatus, MoveCause, MoveDescription, MoveKind, NodeLoad
 from ..catalog import Catalog
-from .layout import Group, Layout
+from .layout import Layout, ShardLayout
 from .planner import Move, Plan
 from .run_rules import RunMove
 from .state import MoveRecord
@@ -29,15 +29,15 @@ def list_running(layout: Layout) -> list[MoveDescription]:
     """Return the moves of replicas that have not finished, and the leaderships that are about to follow a move."""
     catalog = layout.catalog
     found = [
-        _describe(catalog, MoveKind.REPLICA, group.shard_ids, move)
-        for group in layout.groups
-        if (move := _find_running(layout, group)) is not None
+        _describe(catalog, MoveKind.REPLICA, shard.shard_id, move)
+        for shard in layout.shards
+        if (move := _find_running(layout, shard)) is not None
     ]
     for shard_id, move in sorted(catalog.balancing.leader_moves.items()):
         report = layout.reports.shards.get(shard_id)
         is_pending = report is not None and report.leader_id != move.destination and layout.is_recent(move.started_ms)
         if is_pending and layout.order.get(shard_id, ())[:1] == (move.destination,):
-            found.append(_describe(catalog, MoveKind.LEADER, (shard_id,), move))
+            found.append(_describe(catalog, MoveKind.LEADER, shard_id, move))
     found += [
         MoveDescription(
             kind=MoveKind.FILE,
@@ -55,31 +55,31 @@ def list_running(layout: Layout) -> list[MoveDescription]:
     return found
 
 
-def _find_running(layout: Layout, group: Group) -> MoveRecord | None:
-    leaving: set[int] = set()
-    joining: set[int] = set()
-    for record in group.records:
-        if record.target:
-            leaving |= {*record.origin, *record.replicas} - group.nodes
-            joining |= group.nodes.difference(record.origin)
-        elif (report := layout.reports.shards.get(record.shard_id)) is not None:
-            leaving |= report.members - group.nodes
-            joining |= group.nodes - report.voters
-    if group.move is not None and group.move.source in leaving:
-        return group.move
+def _find_running(layout: Layout, shard: ShardLayout) -> MoveRecord | None:
+    record = shard.record
+    if record.target:
+        leaving = frozenset((*record.origin, *record.replicas)) - shard.nodes
+        joining = shard.nodes.difference(record.origin)
+    elif (report := layout.reports.shards.get(shard.shard_id)) is not None:
+        leaving = report.members - shard.nodes
+        joining = shard.nodes - report.voters
+    else:
+        return None
+    if shard.move is not None and shard.move.source in leaving:
+        return shard.move
     if not leaving and not joining:
         return None
     reason = "An operator has changed the replicas, or a node has rejoined with an empty disk."
-    size_bytes = group.size_bytes * len(joining)
+    size_bytes = shard.size_bytes * len(joining)
     return MoveRecord(MoveCause.MANUAL, min(leaving, default=-1), min(joining, default=-1), size_bytes, reason, 0)
 
 
-def _describe(catalog: Catalog, kind: MoveKind, shard_ids: Sequence[int], move: MoveRecord) -> MoveDescription:
+def _describe(catalog: Catalog, kind: MoveKind, shard_id: int, move: MoveRecord) -> MoveDescription:
     return MoveDescription(
         kind=kind,
         cause=move.cause,
-        shard_ids=shard_ids,
-        topics=catalog.list_topic_names(shard_ids),
+        shard_ids=(shard_id,),
+        topics=catalog.list_topic_names([shard_id]),
         source=move.source,
         destination=move.destination,
         size_bytes=move.size_bytes,
@@ -92,13 +92,13 @@ def _describe_planned(catalog: Catalog, move: Move) -> MoveDescription:
     return MoveDescription(
         kind=move.kind,
         cause=move.cause,
-        shard_ids=move.shard_ids,
-        topics=catalog.list_topic_names(move.shard_ids),
+        shard_ids=(move.shard_id,),
+        topics=catalog.list_topic_names([move.shard_id]),
         source=move.source,
         destination=move.destination,
         size_bytes=move.size_bytes,
         reason=move.reason,
-        is_waiting=not move.records,
+        is_waiting=move.record is None,
     )
 
 

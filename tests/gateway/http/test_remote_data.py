@@ -60,7 +60,7 @@ def test_shards_are_grown_and_moved() -> None:
     assert (grown.status, grown.json()) == (202, {"shards": [1]})
     assert post(f"{API}/cluster/grow", {"replication_factor": 5}, api).status == 202
     moved = put(f"{API}/cluster/shards/1", {"replicas": [8, 7]}, api)
-    assert (moved.status, moved.json()) == (202, {"shards": [1, 2], "topics": ["secret", "t"]})
+    assert (moved.status, moved.json()) == (202, {"shards": [1], "topics": ["secret", "t"]})
     assert api.node.cluster_admin.target_replicas == [(0, [3]), (0, [5]), (1, [8, 7])]
     assert_problem(put(f"{API}/cluster/shards/2", {"replicas": [7]}, api), 400, "no shard 2")
     assert put(f"{API}/cluster/shards/{'9' * 5_000}", {"replicas": [7]}, api).status == 404

@@ -28,7 +28,6 @@ from sharding.errors import InvalidTopicError, TopicExistsError
 from sharding.shards.commands.command import CommandPosition, StructCommand
 from sharding.shards.commands.table import decode_body, encode
 from sharding.shards.shard_state import ShardState
-from sharding.topics.configs import needs_colocation
 
 IDS = st.sampled_from([bytes([number]) * 16 for number in range(3)])
 NUMBERS = st.integers(0, 3)
@@ -108,8 +107,6 @@ def test_incrementally_maintained_counts_equal_those_computed_from_all_topics(
     catalog = apply_commands(commands, restart_after=restart_after)
     topics = catalog.topics.values()
     assert dict(catalog.partition_counts) == Counter(shard for one in topics for shard in one.shards)
-    colocated = [one for one in topics if needs_colocation(one.configs) or catalog.get_manifests(one.topic_id)]
-    assert dict(catalog.stream_counts) == Counter(frozenset(one.shards) for one in colocated)
     for before in map(apply_commands, (commands[:-1], commands[:-3])):
         changed = catalog.list_changed_topics(before.change_count)
         for other in () if changed is None else {*before.topics, *catalog.topics}.difference(changed):

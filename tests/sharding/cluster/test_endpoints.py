@@ -1,15 +1,12 @@
-"""Advertised listeners: every node learns the endpoints of the others once all nodes support them."""
+"""Advertised listeners: every node learns the endpoints that the others have registered."""
 
 import pytest
 
-from raft.formats import CURRENT_RELEASE, Release
 from sharding.api.cluster import Endpoint, NodeAddress
-from sharding.api.data_formats import ENDPOINTS_MIN_FORMAT
 from tests.support.node_cluster import NodeCluster, node_cluster
 
 pytestmark = pytest.mark.virtual_time
 
-OLDER = Release("older", CURRENT_RELEASE.lowest, ENDPOINTS_MIN_FORMAT - 1)
 LISTENERS = ("INSIDE", "OUTSIDE")
 
 
@@ -26,17 +23,11 @@ def addresses(cluster: NodeCluster, node_id: int, listener: str) -> list[tuple[s
     return [one.get_listener_address(listener) for one in cluster.node(node_id).cluster.nodes()]
 
 
-async def test_endpoints_are_published_when_the_last_node_is_upgraded() -> None:
-    async with node_cluster(release=OLDER) as cluster:
-        for node_id in (1, 2, 3):
-            await register_endpoints(cluster, node_id)
-        # A node knows its own endpoints. For the others it has only the single address that older releases register.
-        assert addresses(cluster, 1, "OUTSIDE") == [("outside", 20_001), ("inside", 10_002), ("inside", 10_003)]
-        for node_id in (1, 2, 3):
-            assert not any(record.endpoints for record in cluster.node(1).catalog.nodes.values())
-            await cluster.crash(node_id)
-            cluster._settings["release"] = CURRENT_RELEASE
-            await cluster.start(node_id)
+async def test_a_node_has_only_its_default_address_until_it_registers_its_endpoints() -> None:
+    async with node_cluster() as cluster:
+        await register_endpoints(cluster, 1)
+        assert addresses(cluster, 1, "OUTSIDE") == [("outside", 20_001), ("127.0.0.1", 9092), ("127.0.0.1", 9093)]
+        for node_id in (2, 3):
             await register_endpoints(cluster, node_id)
         expected = [("outside", 20_001), ("outside", 20_002), ("outside", 20_003)]
         for observer in (1, 2, 3):

@@ -52,7 +52,7 @@ def test_the_evicted_end_outlasts_a_rewrite_and_a_snapshot():
 
 @pytest.mark.parametrize("is_restored", [False, True])
 @pytest.mark.parametrize(("is_upgraded", "evicted_end"), [(False, 0), (True, 1)])
-def test_replicas_forget_it_like_release_0_3_until_the_upgrade(is_restored, is_upgraded, evicted_end):
+def test_the_replay_of_a_log_forgets_it_before_format_10(is_restored, is_upgraded, evicted_end):
     catalog = create_evicted(9)
     if is_restored:
         catalog = restore(catalog)

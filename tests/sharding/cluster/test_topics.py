@@ -13,13 +13,12 @@ from sharding.cluster.catalog_commands import CreateTopic, DeleteTopic
 from sharding.cluster.metadata_changes import AWAIT_TOPIC, AwaitTopic, AwaitTopicResponse, LedPartition
 from sharding.errors import (
     InvalidReplicationFactorError,
-    InvalidRequestError,
     NotLeaderError,
     TimedOutError,
     TopicExistsError,
 )
 from store.model.schema import Schema
-from tests.support.node_cluster import FORMAT_6, node_cluster
+from tests.support.node_cluster import node_cluster
 
 pytestmark = pytest.mark.virtual_time
 
@@ -68,22 +67,11 @@ async def test_more_replicas_than_nodes_are_rejected() -> None:
         assert {len(cluster.node(1).partitions.get_leader(topic, index)[2]) for index in range(3)} == {2}
 
 
-async def test_at_format_6_all_partitions_of_a_stream_have_the_same_replicas_and_not_all_the_same_leader() -> None:
-    async with node_cluster(5, release=FORMAT_6) as cluster:
-        plain = await cluster.node(1).topic_admin.create_topic(
-            NewTopic(name="plain", partitions=10, replication_factor=3)
-        )
-        assert len(set(cluster.node(1).catalog.topics[plain.topic_id.bytes].shards)) == 10, (
-            "the partitions of a plain topic are spread"
-        )
-        for number in range(3):
-            topic = await cluster.node(1).topic_admin.create_topic(
-                NewTopic(name=f"t{number}", partitions=4, schema=SCHEMA, replication_factor=3)
-            )
-            catalog = cluster.node(1).catalog
-            found = [catalog.shards[one] for one in catalog.topics[topic.topic_id.bytes].shards]
-            assert len({frozenset(shard.replicas) for shard in found}) == 1
-            assert len({shard.replicas[0] for shard in found}) > 1
+async def test_the_partitions_of_a_stream_are_spread_over_all_shards() -> None:
+    async with node_cluster(4) as cluster:
+        spec = NewTopic(name="t", partitions=8, schema=SCHEMA, replication_factor=3)
+        await cluster.node(1).topic_admin.create_topic(spec)
+        assert len({*cluster.node(1).catalog.find_topic("t").shards}) == 8
 
 
 async def test_only_one_of_several_concurrent_creations_of_a_topic_succeeds() -> None:
@@ -309,22 +297,6 @@ async def test_a_stale_report_of_a_deposed_leader_does_not_make_a_cut_skip_a_spl
             del one.node.shard_access.rpc._peers._served[AWAIT_TOPIC.kind]
             one.node.shard_access.rpc.serve(AWAIT_TOPIC, stale)
         assert await leader.node.shard_access.cut(topic.topic_id) == (0, (1,))
-
-
-async def test_at_format_6_views_can_be_enabled_later_only_if_all_partitions_are_on_the_same_nodes() -> None:
-    """The node that serves a stream needs all of its partitions."""
-
-    async with node_cluster(release=FORMAT_6) as cluster:
-        node = cluster.node(1)
-        for factor, partitions in ((1, 1), (1, 3), (3, 3)):
-            await node.topic_admin.create_topic(
-                NewTopic(name=f"t{factor}{partitions}", partitions=partitions, replication_factor=factor)
-            )
-        for name in ("t11", "t33"):
-            await node.topic_admin.set_topic_configs(name, {"view.enabled": "true"})
-        with pytest.raises(InvalidRequestError, match="different nodes"):
-            await node.topic_admin.set_topic_configs("t13", {"view.enabled": "true"}, is_dry_run=True)
-        await node.topic_admin.set_topic_configs("t13", {"retention.ms": "5"})
 
 
 async def test_a_topic_created_while_its_leader_is_starting_is_opened() -> None:

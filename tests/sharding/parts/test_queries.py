@@ -10,7 +10,6 @@ import msgspec
 import pytest
 
 from sharding.api.consistency import Consistency, ConsistencyLevel
-from sharding.cluster.catalog import Catalog
 from sharding.cluster.catalog_commands import SetReplicas
 from sharding.errors import NotLeaderError, NotReplicatedHereError, SnapshotGoneError
 from sharding.parts import cluster_stream, row_merge, topic_read
@@ -277,9 +276,7 @@ async def test_any_node_queries_a_topic_that_no_node_has_entirely(tmp_path):
 
 @pytest.mark.evidence
 @pytest.mark.parametrize("schema", [None, SCHEMA], ids=["plain", "stream"])
-async def test_a_sealed_topic_is_read_while_its_shards_are_on_different_nodes(tmp_path, schema, monkeypatch):
-    # The cluster would otherwise bring the shards together again.
-    monkeypatch.setattr(Catalog, "must_stay_together", lambda *_: False)
+async def test_a_sealed_topic_is_read_while_its_shards_are_on_different_nodes(tmp_path, schema):
     async with query_cluster(tmp_path) as nodes:
         topic = await nodes.create_on("t", [[1, 2], [2, 1]], schema=schema)
         await nodes.write("t", 100, 1_000, 2_500)

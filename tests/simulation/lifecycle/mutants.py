@@ -14,6 +14,7 @@ from sharding.files.rule import FileAction, decide
 from sharding.shards.partition import Partition
 from sharding.shards.shard import Shard
 from sharding.shards.write_split import WriteSplit
+from sharding.streams.runs.local_runs import LocalRuns
 from sharding.streams.time_services import TimeServices
 from sharding.streams.watermark_timekeeper import Timekeeper
 from store.runs.reader import RunFile
@@ -104,7 +105,15 @@ def catalog_allows_compaction_with_runs() -> BugPatch:
 
 
 def unpublished_runs_stay() -> BugPatch:
-    return patch("sharding.streams.runs.local_runs.NO_COMPACTED_RUNS_MIN_FORMAT", 99)
+    """A compacted topic still expects seals, so a node keeps the runs that the catalog has rejected."""
+    describe = LocalRuns.describe
+
+    def ignore_compaction(runs, split):
+        (topic_id, number), catalog = split, runs._node.catalog
+        is_next = topic_id in catalog.topics and number > max(catalog.get_manifests(topic_id), default=-1)
+        return describe(runs, split)._replace(accepts_seal=is_next)
+
+    return patch.object(LocalRuns, "describe", ignore_compaction)
 
 
 def late_events_count_as_on_time() -> BugPatch:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from sharding.api.data_formats import REMOTE_MIN_FORMAT
 from sharding.node import Node
 from sharding.remote.storage import RemoteSettings
 
@@ -99,7 +98,6 @@ class RemoteScenario(ScaleOutScenario):
         }
 
     async def _create_topic(self, name: str, configs: dict[str, object]) -> None:
-        await self._changes.wait("data format 7", lambda: self._monitor.catalog.format >= REMOTE_MIN_FORMAT)
         await super()._create_topic(name, configs | self._configs[name])
 
     async def _work(self) -> None:

@@ -19,8 +19,8 @@ from ..lifecycle.plan import STREAM, TABLE
 from ..process import NodeProcess, Phase, find_group
 from .copies import describe_missing_copy
 
-# The last release whose cluster is upgraded to scale-out.
-OLD_RELEASE = Release(lowest=3, highest=6)
+# A cluster of this release stays at the format from which the current one is upgraded node by node.
+OLD_RELEASE = Release(lowest=CURRENT_RELEASE.lowest, highest=CURRENT_RELEASE.lowest)
 POLL_S = 0.2
 
 

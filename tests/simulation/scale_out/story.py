@@ -54,7 +54,6 @@ BUSY_CORES = 0.002
 INTERVALS = {
     "sharding.cluster.balancing.partition_manager.ROUNDS_PER_DELAY": 0.5,
     "sharding.cluster.balancing.partition_manager.WINDOW_DELAYS": 30,
-    "sharding.cluster.replicas.membership.COLOCATE_AFTER_S": 2.0,
     "sharding.streams.runs.transfer.RETRY_MAX_S": 2.0,
     "tests.simulation.lifecycle.producers.BATCH_INTERVAL_S": 0.5,
 }

@@ -158,7 +158,7 @@ def test_balancing_is_turned_off_and_on(run):
 def test_a_move_lists_everything_that_moves(run, api):
     shown = run("move", "1", "--to", "8,7").out
     assert api.node.cluster_admin.target_replicas == [(1, [8, 7])]
-    assert "shards 1, 2 to nodes 8, 7" in shown
+    assert "shard 1 to nodes 8, 7" in shown
     assert "secret, t" in shown
 
 

@@ -85,4 +85,4 @@ async def test_moves_do_not_name_hidden_topics():
     assert denied.status == 403, "Describe on the cluster allows no change"
     await api.node.access.add_acls([acl("User:bob", Operation.ALTER, CLUSTER_NAME, kind=ResourceType.CLUSTER)])
     moved = await client.request("PUT", f"{API}/cluster/shards/1", [b'{"replicas": [8]}'], authorization=BOB)
-    assert moved.json() == {"shards": [1, 2], "topics": ["t"]}
+    assert moved.json() == {"shards": [1], "topics": ["t"]}

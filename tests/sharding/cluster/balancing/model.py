@@ -6,14 +6,13 @@ from raft.configuration import Peer
 from raft.formats import CURRENT_RELEASE
 from raft.interfaces import NodeId
 from sharding.api.balancing import MoveKind
-from sharding.api.data_formats import BALANCING_MIN_FORMAT
 from sharding.cluster.balancing.commands import RemoveShard, StartMove
 from sharding.cluster.balancing.layout import Policy
 from sharding.cluster.balancing.planner import Move, Plan, may_drop_source, plan
 from sharding.cluster.balancing.reports import NodeReport, ReplicaReport, Reports, ShardReport
 from sharding.cluster.balancing.state import MoveRecord
 from sharding.cluster.catalog import SLOT_KINDS, Catalog, NodeRecord, ShardRecord, TopicRecord
-from sharding.cluster.replicas.placement import Member, find_move_groups, plan_missing_shards, score_spread
+from sharding.cluster.replicas.placement import Member, plan_missing_shards, score_spread
 from sharding.cluster.replicas.reassignment_plan import plan_next_steps
 from sharding.shards.shard_state import ShardState
 
@@ -44,7 +43,7 @@ class Model:
         self.started: list[Move] = []
         for host in hosts:
             self.join(host)
-        self.catalog.upgrade_format(BALANCING_MIN_FORMAT)
+        self.catalog.upgrade_format(CURRENT_RELEASE.highest)
         first = self.add_shards(factor, per_node)[0]
         for kind in SLOT_KINDS:
             self.catalog.assign_slots(kind, [first])
@@ -148,10 +147,8 @@ class Model:
             assert self.catalog.set_replicas(record)
         moves = plan(self.catalog, reports, self.now_ms, self.policy).moves
         for move in moves:
-            if move.records:
+            if move.record is not None:
                 self._start(move)
-        for group in find_move_groups(self.catalog):
-            assert len({frozenset(self.catalog.shards[one].replicas) for one in group}) == 1, "a stream is divided"
         return moves
 
     def settle(self) -> list[Move]:
@@ -171,15 +168,15 @@ class Model:
         state = ShardState([self.catalog])
         self.started.append(move)
         if move.kind is MoveKind.REMOVE:
-            assert all(RemoveShard(one).execute(state, None) for one in move.shard_ids)
+            assert RemoveShard(move.shard_id).execute(state, None)
             return
-        for record in move.records:
-            self._check_copies(record)
-            if move.cause.value in {"balance", "disk"}:
-                before = score_spread(self.catalog.shards[record.shard_id].replicas, self.members)
-                assert score_spread(record.target or record.replicas, self.members) <= before
+        record = move.record
+        self._check_copies(record)
+        if move.cause.value in {"balance", "disk"}:
+            before = score_spread(self.catalog.shards[record.shard_id].replicas, self.members)
+            assert score_spread(record.target or record.replicas, self.members) <= before
         details = MoveRecord(move.cause, move.source, move.destination, move.size_bytes, move.reason, self.now_ms)
-        assert StartMove(move.records, details, move.kind is MoveKind.LEADER).execute(state, None), move
+        assert StartMove((record,), details, move.kind is MoveKind.LEADER).execute(state, None), move
 
     def _check_copies(self, after: ShardRecord) -> None:
         """Check that a change leaves a shard with all the live copies that it needs and had."""

@@ -149,10 +149,10 @@ async def test_a_manual_move_reports_what_it_moves_and_stays_until_it_is_unpinne
         (source,) = node.catalog.shards[shard_ids[0]].replicas
         await node.balancer.set_enabled(is_enabled=False)
         for shard_id in shard_ids:
-            assert await node.cluster_admin.move_shard(shard_id, [3 - source]) == ([shard_id], ["s", "t"])
+            assert await node.cluster_admin.move_shard(shard_id, [3 - source]) == ["s", "t"]
         others = sorted(node.catalog.shards.keys() - shard_ids)
         for shard_id in others:
-            assert await node.cluster_admin.move_shard(shard_id, [3 - source]) == ([shard_id], ["t"])
+            assert await node.cluster_admin.move_shard(shard_id, [3 - source]) == ["t"]
         await node.balancer.set_enabled(is_enabled=True)
         status = await wait_for_status(cluster, is_still)
         assert (status.pinned_shards, status.nodes[source - 1].partition_count) == ([1, 2, 3, 4], 0)

@@ -6,7 +6,6 @@ from random import Random
 import msgspec
 import pytest
 
-from raft.formats import CURRENT_RELEASE
 from sharding.api.balancing import MoveCause, MoveKind
 from sharding.cluster.balancing.commands import PinShards, StartMove
 from sharding.cluster.balancing.layout import Layout
@@ -14,8 +13,8 @@ from sharding.cluster.balancing.planner import Plan, plan
 from sharding.cluster.balancing.reports import ShardReport
 from sharding.cluster.balancing.state import MoveRecord
 from sharding.cluster.balancing.status import describe_status
-from sharding.cluster.catalog import Catalog, NodeRecord, ShardRecord, TopicRecord
-from sharding.cluster.replicas.placement import choose_additional_shards, choose_shards, find_move_groups
+from sharding.cluster.catalog import Catalog, ShardRecord, TopicRecord
+from sharding.cluster.replicas.placement import choose_additional_shards
 from sharding.errors import InvalidReplicasError
 from sharding.shards.shard_state import ShardState
 from tests.sharding.cluster.balancing.model import GB, Model
@@ -34,19 +33,6 @@ def step_until_moving(model: Model) -> list:
     while not model.started:
         model.step()
     return model.started
-
-
-def test_streams_that_share_a_shard_form_one_group_only_before_format_7() -> None:
-    catalog = Catalog()
-    catalog.register_node(NodeRecord(1, b"d", "a", "", 0, 0, None, 1, release=CURRENT_RELEASE))
-    for shard_id in range(1, 7):
-        catalog.add_shard(ShardRecord(shard_id, 1, (1,)))
-    for name, shard_ids in {"a": (1, 2), "b": (4, 5), "c": (2, 4), "plain": (3, 6)}.items():
-        configs = {} if name == "plain" else {"view.enabled": "true"}
-        catalog.add_topic(TopicRecord(name.encode(), name, 1, configs, 0, shard_ids))
-    assert find_move_groups(catalog) == [[1, 2, 4, 5], [3], [6]]
-    assert catalog.upgrade_format(7)
-    assert find_move_groups(catalog) == [[one] for one in range(1, 7)]
 
 
 def test_an_even_cluster_is_left_alone() -> None:
@@ -78,7 +64,7 @@ def test_a_node_receives_one_replica_at_a_time_at_the_configured_rate() -> None:
     started_ms = {4: [], 5: []}
     for _ in range(80):
         for move in model.step():
-            if move.records and move.kind is MoveKind.REPLICA:
+            if move.record and move.kind is MoveKind.REPLICA:
                 started_ms[move.destination].append(model.now_ms)
     assert [[one - times[0] for one in times] for times in started_ms.values()] == [[0, 100_000, 200_000]] * 2
 
@@ -115,7 +101,7 @@ def test_the_replacement_of_a_lost_node_takes_over_its_leaderships() -> None:
     model.now_ms += 1
     assert [one for one in model.plan().obstacles if "Cannot replace node 2 in shards 1, 2, 3, 4, 5, 6" in one]
     model.join("d")
-    assert [(one.cause, len(one.shard_ids)) for one in model.settle()] == [(MoveCause.REPAIR, 1)] * 6
+    assert [one.cause for one in model.settle()] == [MoveCause.REPAIR] * 6
     assert model.count_partitions(is_led=True) == [4, 0, 4, 4]
 
 
@@ -128,7 +114,7 @@ def test_a_repair_leaves_a_disk_short_of_space_only_if_no_other_has_room(disks_g
     model.kill(3)
     model.now_ms += model.policy.replace_after_ms
     repairs = [one for one in model.plan().moves if one.cause is MoveCause.REPAIR]
-    assert [one.destination for one in repairs if one.shard_ids == (1,)] == destinations
+    assert [one.destination for one in repairs if one.shard_id == 1] == destinations
 
 
 def test_the_shards_with_the_fewest_live_replicas_are_repaired_first() -> None:
@@ -136,11 +122,11 @@ def test_the_shards_with_the_fewest_live_replicas_are_repaired_first() -> None:
     model.kill(1)
     model.kill(2)
     model.now_ms += model.policy.replace_after_ms
-    lost = [len({1, 2} & {*model.catalog.shards[one.shard_ids[0]].replicas}) for one in model.plan().moves]
+    lost = [len({1, 2} & {*model.catalog.shards[one.shard_id].replicas}) for one in model.plan().moves]
     assert lost == [2, 2, 2, 2, 1, 1]
 
 
-@pytest.mark.parametrize("restriction", ["setting", "node setting", "pinned", "format"])
+@pytest.mark.parametrize("restriction", ["setting", "node setting", "pinned"])
 def test_the_optional_rules_can_be_disabled_but_repair_cannot(restriction: str) -> None:
     model = make_grown()
     if restriction == "setting":
@@ -148,9 +134,7 @@ def test_the_optional_rules_can_be_disabled_but_repair_cannot(restriction: str) 
     elif restriction == "pinned":
         model.catalog.update_balancing(pinned=tuple(model.catalog.shards))
     else:
-        model.policy = replace(
-            model.policy, **{"data_format": 6} if restriction == "format" else {"may_balance": False}
-        )
+        model.policy = replace(model.policy, may_balance=False)
     assert model.settle() == []
     model.kill(1)
     assert {one.cause for one in model.settle()} == {MoveCause.REPAIR}
@@ -238,7 +222,7 @@ def test_a_replica_that_has_been_copied_is_not_counted_twice_on_its_new_disk() -
     model.without_history = {4}
     assert step_until_moving(model)[0].destination == 4
     model.step()
-    assert [(one.shard_ids, one.destination) for one in model.plan().moves] == [((2,), 4), ((3,), 4)]
+    assert [(one.shard_id, one.destination) for one in model.plan().moves] == [(2, 4), (3, 4)]
     assert model.plan().obstacles == []
 
 
@@ -256,20 +240,19 @@ def test_workers_on_one_disk_do_not_count_on_the_same_free_space() -> None:
             one: msgspec.structs.replace(at, free_bytes=300 * GB, device=device) for one, at in reports.nodes.items()
         }
         moves = plan(model.catalog, replace(reports, nodes=nodes), model.now_ms, model.policy).moves
-        return sum(bool(one.records) for one in moves)
+        return sum(one.record is not None for one in moves)
 
     assert (count_moves(device=None), count_moves(device=7)) == (5, 1)
 
 
-def test_a_stream_is_not_placed_on_shards_that_have_the_same_nodes_only_during_a_move() -> None:
+def test_without_a_usable_shard_a_new_partition_avoids_those_that_share_its_nodes_only_during_a_move() -> None:
     model = Model("ab", factor=1, per_node=1)
-    model.add_topic([1], is_stream=True)
+    model.add_topic([1])
     model.add_shards(2)
     for shard_id, source, destination in ((1, 1, 2), (2, 2, 1)):
         model.catalog.set_replicas(
             ShardRecord(shard_id, 1, (source, destination), version=1, target=(destination,), origin=(source,))
         )
-    assert len({*choose_shards(model.catalog, 1, 4, per_set=2)}) == 1
     assert choose_additional_shards(model.catalog, model.catalog.topics[b"t0"], 2, live={1, 2}) == (1, 1)
 
 
@@ -305,18 +288,18 @@ def test_replicas_on_one_host_are_separated_when_other_hosts_join() -> None:
 def test_a_move_that_was_planned_before_a_pin_or_another_move_changes_nothing() -> None:
     model = make_grown()
     model.now_ms += model.policy.delay_ms
-    first, second = [one for one in model.plan().moves if one.records and one.kind is MoveKind.REPLICA]
+    first, second = [one for one in model.plan().moves if one.record and one.kind is MoveKind.REPLICA]
     state, details = ShardState([model.catalog]), MoveRecord(first.cause, first.source, first.destination, 0, "", 0)
-    assert StartMove(second.records, details).execute(state, None)
+    assert StartMove((second.record,), details).execute(state, None)
     before = model.catalog.snapshot()
-    assert not StartMove(first.records + second.records, details).execute(state, None)
+    assert not StartMove((first.record, second.record), details).execute(state, None)
     assert model.catalog.snapshot() == before
-    PinShards(first.shard_ids, is_pinned=True).execute(state, None)
-    assert not StartMove(first.records, details).execute(state, None)
+    PinShards((first.shard_id,), is_pinned=True).execute(state, None)
+    assert not StartMove((first.record,), details).execute(state, None)
 
 
 def check_random_history(seed: int) -> None:
-    """`Model` checks at every step that no shard loses a copy, a stream stays together and the spread is kept."""
+    """`Model` checks at every step that no shard loses a copy, and that the spread is kept."""
     random = Random(seed)
     hosts = random.choice(["abcdefghijkl", "aabbccddeeff", "abcabcabcabc"])
     model = Model(hosts[: random.randint(3, 5)], factor=random.choice([1, 2, 3, 3]), per_node=random.randint(1, 3))
@@ -348,7 +331,7 @@ def check_random_history(seed: int) -> None:
     loads, moves = model.loads, []
     for _ in range(4):
         model.loads = {one: load * random.uniform(0.99, 1.01) for one, load in loads.items()}
-        moves += [(one.kind, one.shard_ids, one.source, one.destination) for one in model.settle()]
+        moves += [(one.kind, one.shard_id, one.source, one.destination) for one in model.settle()]
     # Leaders follow a moved replica, which may undo their earlier moves.
     moves = [one for one in moves if one[0] is MoveKind.REPLICA] or moves
     assert not [one for one in moves if (*one[:2], one[3], one[2]) in moves]

@@ -69,23 +69,12 @@ def test_repair_copies_only_what_a_lost_node_had_and_waits_until_it_is_lost():
 
 def test_the_only_holder_is_replaced_once_it_is_lost_and_does_not_block_a_drain():
     model = RunModel("abcd", 1, 8)
-    model.policy = replace(model.policy, data_format=8)
     model.kill(4)
     assert model.move_runs() == []
     assert 4 not in model.plan(drain=[4]).blocked_drains
     model.now_ms += model.policy.replace_after_ms
     assert len(model.move_runs()) == 2
     assert not model.catalog.list_held_topics(4)
-
-
-def test_before_format_8_the_only_holder_is_never_replaced_while_it_is_down():
-    model = RunModel("abcd", 1, 8)
-    model.policy = replace(model.policy, data_format=7)
-    model.kill(4)
-    model.now_ms += model.policy.replace_after_ms
-    assert model.move_runs() == []
-    assert any("unreachable nodes (4)" in one for one in model.plan().obstacles)
-    assert 4 in model.plan(drain=[4]).blocked_drains
 
 
 def test_a_drain_empties_a_node_unless_the_others_lack_room():
@@ -157,7 +146,6 @@ def test_a_former_holder_is_needed_until_current_reports_show_that_the_copy_has_
 
 def test_a_split_whose_new_holder_is_lost_is_assigned_again_while_its_former_holder_lives():
     model = RunModel("abc", 1, 3)
-    model.policy = replace(model.policy, data_format=7)
     model.drain(3)
     (move,) = model.move_runs()
     model.kill(move.destination)
@@ -181,10 +169,9 @@ def test_holders_change_only_by_compare_and_set_and_end_with_their_split():
     assert catalog.holders[TOPIC].keys() == {2}
 
 
-def test_the_upgrade_removes_a_setting_that_had_no_effect_and_lets_streams_spread():
+def test_the_upgrade_removes_a_setting_that_had_no_effect():
     catalog = Catalog()
     catalog.register_node(NodeRecord(1, b"d", "a", "", 0, 0, None, 2, release=CURRENT_RELEASE))
     catalog.add_topic(TopicRecord(TOPIC, "h", 3, {"history.replication": "1", "view.enabled": "true"}, 0, (1, 2)))
-    assert catalog.stream_counts
     assert catalog.upgrade_format(7)
-    assert (catalog.topics[TOPIC].configs, catalog.stream_counts) == ({"view.enabled": "true"}, {})
+    assert catalog.topics[TOPIC].configs == {"view.enabled": "true"}

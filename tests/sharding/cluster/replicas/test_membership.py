@@ -3,22 +3,20 @@
 import asyncio
 from dataclasses import replace
 
-import msgspec
 import pytest
 
 from raft.configuration import Configuration, Peer, encode_configuration
 from raft.formats import CURRENT_RELEASE
 from raft.interfaces import NodeId
 from raft.storage.removed_member import RETAINED_NAMES
-from sharding.api.cluster import ShardMove
 from sharding.api.partitions import FetchResult
 from sharding.api.topics import NewTopic
 from sharding.cluster.catalog import NodeRecord, ShardRecord
-from sharding.cluster.catalog_commands import CreateShard, SetReplicas
+from sharding.cluster.catalog_commands import CreateShard
 from sharding.errors import InvalidRequestError, NotLeaderError
 from store.records.batches import Producer
 from tests.support.faulty_disk import FaultyDisk
-from tests.support.node_cluster import DIRECTORY, FORMAT_6, SETTINGS, NodeCluster, node_cluster
+from tests.support.node_cluster import DIRECTORY, SETTINGS, NodeCluster, node_cluster
 from tests.support.partitions import all_records
 
 pytestmark = pytest.mark.virtual_time
@@ -384,46 +382,6 @@ async def test_a_manual_move_may_replace_only_a_minority_of_the_replicas() -> No
         assert not any(member.failures for member in cluster.running)
 
 
-async def test_at_format_6_a_manual_move_of_one_shard_moves_all_shards_of_its_stream() -> None:
-    async with node_cluster(4, balance_ms=0, release=FORMAT_6) as cluster:
-        spec = NewTopic(name="t", partitions=3, configs={"view.enabled": "true"})
-        topic = await cluster.node(1).topic_admin.create_topic(spec)
-        shards = cluster.node(1).catalog.shards
-        first, *others = {*cluster.node(1).catalog.topics[topic.topic_id.bytes].shards}
-        assert others
-        before = shards[first].replicas
-        (new,) = {1, 2, 3, 4} - {*before}
-        await cluster.node(2).cluster_admin.move_shard(first, (new, *before[1:]))
-        await cluster.until(lambda: shards[first].replicas == (new, *before[1:]))
-        for shard_id in (first, *others):
-            assert {*shards[shard_id].replicas} == {new, *before[1:]}
-            assert shards[shard_id].version == 1
-            await cluster.until(
-                lambda one=shard_id: get_voters(cluster, one) == make_peers(new, *before[1:]),
-                what="the shard has moved",
-            )
-
-
-async def test_at_format_6_an_interrupted_move_of_a_stream_is_completed() -> None:
-    """The caller failed when the move of only one of the stream's shards had been committed."""
-
-    async with node_cluster(4, balance_ms=0, release=FORMAT_6) as cluster:
-        spec = NewTopic(name="t", partitions=3, configs={"view.enabled": "true"})
-        topic = await cluster.node(1).topic_admin.create_topic(spec)
-        catalog = cluster.node(1).catalog
-        first, second = sorted({*catalog.topics[topic.topic_id.bytes].shards})
-        before = {*catalog.shards[first].replicas}
-        (new,) = {1, 2, 3, 4} - before
-        record = catalog.shards[first]
-        moved = msgspec.structs.replace(record, replicas=(new, *record.replicas[1:]), version=1)
-        await cluster.node(1).shard_access.submit(0, SetReplicas(moved))
-        assert {*catalog.shards[second].replicas} == before
-        after = make_peers(*moved.replicas)
-        for shard_id in (first, second):
-            await cluster.until(lambda one=shard_id: get_voters(cluster, one) == after, what="the shard has moved")
-        assert [catalog.shards[one].version for one in (first, second)] == [1, 1]
-
-
 async def test_unassigned_members_reopen_their_replicas_until_the_group_can_remove_them() -> None:
     """The group cannot change while two of three members are down, and the catalog changes in the meantime."""
 
@@ -486,38 +444,10 @@ async def test_a_replica_change_that_the_catalog_rejected_is_not_reported_as_acc
         accepted = [
             desired
             for desired, outcome in zip((first, second), outcomes, strict=True)
-            if isinstance(outcome, ShardMove)
+            if not isinstance(outcome, Exception)
         ]
         assert accepted == [committed]
         assert [type(one) for one in outcomes if isinstance(one, Exception)] == [InvalidRequestError]
-
-
-async def test_at_format_6_the_shards_of_a_stream_stay_together_when_they_grow_and_when_a_node_is_replaced() -> None:
-    async with node_cluster(1, replace_after_ms=20_000, balance_ms=0, release=FORMAT_6) as cluster:
-        spec = NewTopic(name="t", partitions=2, configs={"view.enabled": "true"})
-        topic = await cluster.node(1).topic_admin.create_topic(spec)
-        shard_ids = cluster.node(1).catalog.topics[topic.topic_id.bytes].shards
-        assert len({*shard_ids}) == 2
-        for node_id in (2, 3, 4, 5):
-            await join(cluster, node_id)
-
-        def replicas() -> list[set[int]]:
-            return [{*cluster.node(1).catalog.shards[shard_id].replicas} for shard_id in shard_ids]
-
-        await cluster.node(1).cluster_admin.raise_replication_factor(3)
-        (grown, other) = replicas()
-        assert grown == other, "otherwise only the first node would have the whole stream"
-        for shard_id in shard_ids:
-            await cluster.until(
-                lambda one=shard_id: get_voters(cluster, one) == make_peers(*grown), what="the shard has three voters"
-            )
-        await cluster.crash(next(one for one in grown if one != 1))
-        await cluster.until(
-            lambda: all(one != grown for one in replicas()), limit_s=60, what="the crashed node is replaced"
-        )
-        (first, second) = replicas()
-        assert first == second
-        assert len(first & {*cluster.members}) == 3
 
 
 async def test_a_leader_with_a_stale_catalog_does_not_undo_a_membership_change() -> None:

@@ -11,7 +11,7 @@ from raft.configuration import Peer
 from raft.interfaces import NodeId
 from sharding.api.topics import NewTopic
 from sharding.cluster.replicas.anti_affinity import choose_catalog_voters
-from sharding.cluster.replicas.placement import Member, choose_replacement, make_replica_lists, score_spread
+from sharding.cluster.replicas.placement import Member, choose_additional_replica, make_replica_lists, score_spread
 from tests.sharding.cluster.replicas.test_membership import get_voters
 from tests.support.node_cluster import node_cluster
 
@@ -53,8 +53,8 @@ def test_equally_large_racks_give_every_node_the_same_share(racks: str) -> None:
     assert {*Counter(node for one in lists for node in one).values()} == {6}
 
 
-def test_a_replacement_goes_to_a_free_rack_even_if_its_node_is_busier() -> None:
-    assert choose_replacement([1, 3, 5], 5, in_racks("aabbcc"), {6: 100}, {2: 5}) == 6
+def test_an_additional_replica_goes_to_a_free_rack_even_if_its_node_is_busier() -> None:
+    assert choose_additional_replica([1, 3], in_racks("aabbcc"), {5: 101, 6: 100}) == 6
 
 
 @settings(max_examples=40)

@@ -1,13 +1,13 @@
 """Reassignment planning: the partitions of a shard move together, a minority of the replicas at a time."""
 
 from collections.abc import Sequence
-from random import Random
 
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raft.formats import CURRENT_RELEASE
 from sharding.cluster.catalog import Catalog, ShardRecord, TopicRecord
 from sharding.cluster.replicas.reassignment_plan import (
     PartitionMove,
@@ -104,33 +104,21 @@ def test_partitions_of_one_shard_cannot_go_to_different_nodes() -> None:
     assert [catalog.shards[one].target for one in (1, 2)] == [(3, 2), (4, 1)]
 
 
-def test_all_shards_of_a_stream_move_together_and_keep_different_leaders() -> None:
-    catalog = make_catalog((1, 2, 3), (2, 3, 1), (1, 2, 3), stream=(1, 2))
-    assert apply_moves(catalog, PartitionMove("s-0", 1, (4, 2, 3)), PartitionMove("s-1", 2, (5, 3, 2))) == [
-        None,
-        InvalidReplicasError,
-    ]
-    assert [catalog.shards[one].target for one in (1, 2, 3)] == [(4, 2, 3), (2, 3, 4), ()]
+def test_each_shard_of_a_stream_moves_alone() -> None:
+    catalog = make_catalog((1, 2, 3), (2, 3, 1), (3, 1, 2), stream=(1, 2, 3))
+    assert apply_moves(catalog, PartitionMove("s-0", 1, (4, 2, 3)), PartitionMove("s-1", 2, (5, 3, 2))) == [None, None]
+    assert [catalog.shards[one].target for one in (1, 2, 3)] == [(4, 2, 3), (5, 3, 2), ()]
 
 
-@given(target=st.permutations(NODES).map(lambda nodes: tuple(nodes[:3])), random=st.randoms(use_true_random=False))
-def test_some_node_has_all_shards_of_a_stream_throughout_a_reassignment(
-    target: tuple[int, ...], random: Random
-) -> None:
-    catalog = make_catalog((1, 2, 3), (2, 3, 1), (3, 2, 1), stream=(1, 2, 3))
-    assert apply_moves(catalog, PartitionMove("s-0", 1, target)) == [None]
-    for _ in range(100):
-        settled = {one for one in (1, 2, 3) if random.random() < 0.7}
-        for step in plan_next_steps(catalog, settled):
-            # The node that applies the steps may fail between two of them.
-            if random.random() < 0.7:
-                assert catalog.set_replicas(step) is not None
-            assert {*catalog.shards[1].replicas}.intersection(*(one.replicas for one in catalog.shards.values()))
-    for _ in range(20):
-        for step in plan_next_steps(catalog, {1, 2, 3}):
-            catalog.set_replicas(step)
-    assert {frozenset(one.replicas) for one in catalog.shards.values()} == {frozenset(target)}
-    assert not any(one.target for one in catalog.shards.values())
+def test_a_reassignment_that_was_interrupted_at_format_6_is_completed_after_the_upgrade() -> None:
+    """That format moved the shards of a stream in lockstep. Only the first one had taken its first step."""
+    catalog = make_catalog((1, 2, 3), (2, 3, 1), stream=(1, 2))
+    assert catalog.upgrade_format(6)
+    assert catalog.set_replicas(ShardRecord(1, 3, (1, 2, 4), version=1, target=(4, 5, 6), origin=(1, 2, 3)))
+    assert catalog.set_replicas(ShardRecord(2, 3, (2, 3, 1), version=1, target=(5, 6, 4), origin=(2, 3, 1)))
+    assert catalog.force_format(CURRENT_RELEASE.highest, if_below=CURRENT_RELEASE.lowest)
+    assert finish_move(catalog, 1)[-1] == (4, 5, 6)
+    assert finish_move(catalog, 2)[-1] == (5, 6, 4)
 
 
 @pytest.mark.parametrize(

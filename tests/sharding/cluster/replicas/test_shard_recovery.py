@@ -6,10 +6,11 @@ from contextlib import suppress
 from random import Random
 
 import anyio
+import msgspec
 import pytest
 
 from raft.configuration import Peer
-from raft.formats import CURRENT_RELEASE, Release
+from raft.formats import CURRENT_RELEASE
 from raft.interfaces import NodeId
 from raft.transport.rpc import HEADER, RAFT
 from sharding.api.cluster import ReplicaAssignment
@@ -33,17 +34,16 @@ DISK_NUMBERS = itertools.count()
 
 async def create(cluster, *replicas):
     """Create the topic `t` with one partition on these nodes, and return its shard id."""
-    await cluster.until(lambda: all(one.node.shard_access.may_use(6) for one in cluster.running))
     topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", replicas=[replicas]))
     return cluster.node(1).catalog.topics[topic.topic_id.bytes].shards[0]
 
 
-async def rejoin(cluster: NodeCluster, node_id, disk=None, release=CURRENT_RELEASE):
+async def rejoin(cluster: NodeCluster, node_id, disk=None):
     """Start a stopped node on an empty disk, or on `disk`, a pair that an earlier call returned."""
     former = cluster.disks[node_id], cluster.disk_ids[node_id]
     cluster.disks[node_id], cluster.disk_ids[node_id] = disk or (FaultyDisk(node_id), f"new-{next(DISK_NUMBERS)}")
     disk_id = cluster.disk_ids[node_id].encode()
-    record = NodeRecord(node_id, disk_id, cluster.host_of(node_id), "", 0, 0, None, 0, release=release)
+    record = NodeRecord(node_id, disk_id, cluster.host_of(node_id), "", 0, 0, None, 0, release=CURRENT_RELEASE)
     for attempt in range(100):
         with suppress(NotLeaderError):
             await cluster.running[attempt % len(cluster.running)].node.registration.register_node(record)
@@ -329,28 +329,13 @@ async def test_a_lost_shard_is_served_again_when_its_disk_returns():
         await cluster.until(lambda: not get_shard_record(cluster, shard_id).is_lost)
 
 
-async def test_nothing_is_recovered_or_recorded_before_the_data_format_allows_it():
-    release = Release("last", CURRENT_RELEASE.lowest, RECOVERY_MIN_FORMAT - 1)
-    async with node_cluster(shards_per_node=1, release=release) as cluster:
-        shard_id = await create(cluster, 2, 3)
-        before = get_shard_record(cluster, shard_id)
-        await replace_disk(cluster, 3, release=release)
-        await asyncio.sleep(10)
-        assert get_shard_record(cluster, shard_id) == before
-        assert before.complete_replicas == ()
-        assert not any(one.is_leader for one in cluster.replicas(shard_id))
-
-
-async def test_a_shard_of_the_last_release_can_be_recovered_after_the_upgrade():
-    async with node_cluster(
-        shards_per_node=1, release=Release("last", CURRENT_RELEASE.lowest, RECOVERY_MIN_FORMAT - 1)
-    ) as cluster:
+async def test_a_shard_from_before_format_7_can_be_recovered_once_its_leader_has_confirmed_it():
+    async with node_cluster(shards_per_node=1) as cluster:
         shard_id = await create(cluster, 2, 3)
         await cluster.append("t", b"0")
-        cluster._settings["release"] = CURRENT_RELEASE
-        for node_id in (1, 2, 3):
-            await cluster.stop(node_id)
-            await cluster.start(node_id)
+        for member in cluster.running:
+            shards = member.node.catalog.shards
+            shards[shard_id] = msgspec.structs.replace(shards[shard_id], complete_replicas=())
         await until_complete(cluster, shard_id)
         await replace_disk(cluster, 2)
         assert await values(cluster) == [b"0"]
@@ -448,20 +433,30 @@ def test_a_learner_with_an_outdated_configuration_does_not_prove_a_loss():
     assert is_lost(record, replicas, {A, NEW_B}, {1, 2})
 
 
+def register(catalog, peer):
+    catalog.register_node(
+        NodeRecord(peer.node_id, peer.disk_id.encode(), "", "", 0, 0, None, 1, release=CURRENT_RELEASE)
+    )
+
+
+def test_the_replay_of_a_log_from_before_format_7_records_no_complete_replica_and_no_new_version():
+    catalog, shard = Catalog(), ShardRecord(1, 2, (1, 2), (A, B))
+    register(catalog, A)
+    register(catalog, B)
+    catalog.upgrade_format(RECOVERY_MIN_FORMAT - 1)
+    catalog.add_shard(shard)
+    register(catalog, NEW_B)
+    assert catalog.shards[1] == shard
+
+
 def test_a_disk_that_was_replaced_once_is_not_complete_until_a_leader_confirms_it_again():
     catalog = Catalog()
-
-    def register(peer):
-        catalog.register_node(
-            NodeRecord(peer.node_id, peer.disk_id.encode(), "", "", 0, 0, None, 1, release=CURRENT_RELEASE)
-        )
-
-    register(A)
-    register(B)
+    register(catalog, A)
+    register(catalog, B)
     catalog.upgrade_format(RECOVERY_MIN_FORMAT)
     catalog.add_shard(ShardRecord(1, 2, (1, 2), (A, B)))
-    register(NEW_B)
-    register(B)
+    register(catalog, NEW_B)
+    register(catalog, B)
     assert not catalog.confirm_replicas(1, 0, (A, B)), "the confirmation is older than the replacement"
     assert catalog.shards[1].complete_replicas == (A,)
     assert catalog.confirm_replicas(1, catalog.shards[1].version, (A, B))

@@ -174,8 +174,7 @@ async def test_views_continue_when_partitions_are_added_on_a_new_shard_and_parti
         await nodes.write("s", 10, 3_500, 5_000)
         await nodes.tick("s", 5_000)
         await nodes.check_views("s")
-        moved = await nodes.node(1).cluster_admin.move_shard(nodes.node(1).catalog.find_topic("s").shards[0], [3])
-        assert len(moved.shard_ids) == 1
+        await nodes.node(1).cluster_admin.move_shard(nodes.node(1).catalog.find_topic("s").shards[0], [3])
         await nodes.until(lambda: nodes.list_stored_splits(3) == {0, 1}, what="the runs have followed partition 0")
         await nodes.until(nodes[3].services.topics.list_led, what="node 3 leads partition 0")
         await nodes.write("s", 10, 4_500, 6_000)
