@@ -115,11 +115,6 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
     position: ViewPosition
     end_offset: Count
 
-    @property
-    def needs_format_11(self) -> bool:
-        """Whether an earlier release could not continue the view with the same meaning."""
-        return self.query.has_window_syntax or bool(self.query.overlap_ms) or self.waits_for_watermarks
-
     def hide_sources(self, may_describe: Callable[[str], bool]) -> "SavedView":
         def hide(names: Iterable[str]) -> tuple[str, ...]:
             return tuple(dict.fromkeys(one if may_describe(one) else HIDDEN_SOURCE for one in names))

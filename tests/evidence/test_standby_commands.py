@@ -1,4 +1,4 @@
-"""`timesplit standby` with real nodes: logins, the last release, recovered clusters and buffered records."""
+"""`timesplit standby` with real nodes: logins, earlier releases, recovered clusters and buffered records."""
 
 import secrets
 import subprocess
@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.last_release import export_last_release, use_source
+from tests.support.last_release import FORMAT_10_RELEASE, export_last_release, use_source
 from tests.support.real_standby import StandbyCommand
 from tests.support.secure_node import add_user
 from tests.support.server_cluster import ProcessCluster
@@ -105,8 +105,23 @@ def test_users_acls_and_quotas_follow_unless_the_standby_would_expose_or_exclude
     StandbyCommand(standby.http, primary.http, "--user", "admin").call("run", "--once")
 
 
-def test_a_node_of_the_last_release_must_be_upgraded(start):
-    old, new = start("old", export_last_release()), start("new")
+def test_a_new_standby_follows_a_primary_of_the_last_release_and_can_be_promoted(start):
+    primary, standby = start("a", export_last_release()), start("b")
+    connect(primary).request("POST", "/topics", body={"name": "t", "partitions": 1})
+    write(primary, 3)
+    command = StandbyCommand(primary.http, standby.http)
+    command.call("run", "--once")
+    assert connect(standby).request("GET", "/standby")["topics"][0]["ends"] == [3]
+    # After a switch, the primary would have to follow a cluster with a newer data format.
+    assert "Upgrade it first" in command.call("switch", exit_code=1).stderr
+    write(primary, 1)
+    command.call("run", "--once")
+    command.call("promote", "--force")
+    write(standby, 1)
+
+
+def test_a_node_of_release_0_4_must_be_upgraded(start):
+    old, new = start("old", export_last_release(FORMAT_10_RELEASE)), start("new")
     for primary, standby in ((old, new), (new, old)):
         error = StandbyCommand(primary.http, standby.http).call("run", exit_code=1).stderr
         assert f"{old.http} has no support for standbys" in error

@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from sharding.api.sources import SOURCE_HEADER
 
 from .certificates import Authority
+from .last_release import use_source
 from .server_cluster import ProcessCluster
 from .server_process import NodeProcess
 
@@ -83,14 +84,26 @@ class Cloud(NamedTuple):
 
 @contextmanager
 def start_cloud(
-    folder: Path, topic: dict, *, node_count: int = 1, has_tls: bool = True, **settings: object
+    folder: Path,
+    topic: dict,
+    *,
+    node_count: int = 1,
+    has_tls: bool = True,
+    source: Path | None = None,
+    **settings: object,
 ) -> Iterator[Cloud]:
-    """Start a cloud with one topic, to which only `USER` may deliver. Anyone may consume it."""
+    """Start a cloud with one topic, to which only `USER` may deliver. Anyone may consume it.
+
+    `source` is the folder of another release that the nodes run.
+    """
     authority = Authority(folder)
     settings |= {"super_users": f"User:{ADMIN[0]}"}
     if has_tls:
         settings |= {"http_tls": "true", "tls_certificate": authority.issue("cloud")}
     with ProcessCluster(folder, count=node_count, environment=_make_environment(settings)) as cluster:
+        if source is not None:
+            for node in cluster.nodes.values():
+                use_source(node, source)
         cluster.start()
         context, scheme = authority.client_context(), "https" if has_tls else "http"
         apis = {at: ApiClient(f"{scheme}://{node.http}", verify=context) for at, node in cluster.nodes.items()}
@@ -130,15 +143,24 @@ class Edge(NamedTuple):
 
 @contextmanager
 def start_edge(
-    folder: Path, cloud: Cloud, topic: dict, environment: dict[str, str] | None = None, **settings: object
+    folder: Path,
+    cloud: Cloud,
+    topic: dict,
+    environment: dict[str, str] | None = None,
+    *,
+    source: Path | None = None,
+    **settings: object,
 ) -> Iterator[Edge]:
-    """Start a node with one topic and the cloud's credentials."""
+    """Start a node with one topic and the cloud's credentials. `source` is the folder of another release."""
     password_file = folder / "password"
     password_file.touch(0o600)
     password_file.write_text(PASSWORD)
     settings |= {"sync_user": USER, "sync_password_file": password_file, "sync_ca_file": cloud.authority.ca}
     environment = {**(environment or {}), **_make_environment(settings), "no_proxy": "127.0.0.1"}
-    node = NodeProcess(folder / "edge", environment=environment).start()
+    node = NodeProcess(folder / "edge", environment=environment)
+    if source is not None:
+        use_source(node, source)
+    node.start()
     try:
         with ApiClient(f"http://{node.http}") as api:
             api.call("POST", "/topics", {"name": TOPIC, **topic})

@@ -59,7 +59,7 @@ def test_a_metered_edge_delivers_to_a_release_of_format_7_and_warns_until_that_i
         with ApiClient(f"http://{node.http}") as api:
             api.call("POST", "/topics", {"name": TOPIC})
             # The reopened edge begins with a combined heartbeat.
-            assert all("data format 8" in deliver() for _ in range(2))
+            assert all("before 0.2" in deliver() for _ in range(2))
             assert api.call("GET", f"/topics/{TOPIC}/sources")["sources"][0]["delivered_count"] == 2
         assert node.stop() == 0
         use_source(node, ROOT)
