@@ -64,7 +64,7 @@ ADVICE: Final = {
 }
 
 
-# Clients, also those of earlier releases, compare the `kept` field with this text.
+# Clients compare the `kept` field with this text.
 COMPACTED: Final = "compacted"
 # These cases resolve automatically, so one sentence covers all topics.
 SHARED_CASES: Final = frozenset({"follower", "dead", "dead in logs"})

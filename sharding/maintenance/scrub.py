@@ -27,7 +27,6 @@ from raft.interfaces import GroupId, NodeId
 from raft.observers import AsyncObservers
 from raft.tasks import start_service, start_task
 from store.errors import DamagedPackError
-from store.limits.read_throttle import no_throttle
 from store.packs.names import PACK_SUFFIX
 from store.packs.reader import PackFile
 from store.runs.manifest import SplitManifest
@@ -290,13 +289,11 @@ class Scrubber:
         return None if manifest is None else await self._time.copies.find_damaged_run(manifest, self._pace)
 
     async def _repair_run(self, item: ScrubItem) -> RepairOutcome:
-        """Have a damaged run repaired. Before data format 8, report it if there is no other copy."""
+        """Hand a damaged run over to the replicator, which repairs it or reports its split as lost."""
         manifest = self._runs().get((bytes.fromhex(item.owner), int(item.name)))
-        if manifest is None or self._time.copies.request_check(manifest):
-            return RepairOutcome(was_damaged=False)
-        if (path := await self._time.copies.find_damaged_run(manifest, no_throttle)) is None:
-            return RepairOutcome(was_damaged=False)
-        return RepairOutcome(True, self._describe_run(path, manifest))
+        if manifest is not None:
+            self._time.copies.request_check(manifest)
+        return RepairOutcome(was_damaged=False)
 
     def _describe_run(self, path: Path, manifest: SplitManifest) -> str:
         topic = self._time.topics.get(manifest.topic_id)

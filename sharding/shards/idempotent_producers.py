@@ -58,7 +58,7 @@ class ProducerState(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     `written_count` is the number of consecutive sequences, ending at the last one, that the epoch is known to have
     written, up to 2^31. The state is immutable, so checkpoints and `Open` commands need not copy it.
-    `idle_since_ms` is the time of the first sweep after the last write, or 0 before it (data format 9).
+    `idle_since_ms` is the time of the first sweep after the last write, or 0 before it.
     """
 
     producer_id: int

@@ -7,7 +7,7 @@ import msgspec
 
 from ..api.sources import Gap, Position
 
-# The ids and digests of writer schemas. They are recorded from data format 8 on.
+# The ids and digests of writer schemas.
 SchemaDigests = tuple[tuple[int | str, bytes], ...]
 
 
@@ -24,7 +24,7 @@ class Divergence(msgspec.Struct, array_like=True, frozen=True):
 
     position: Position | None
     is_restored: bool = False
-    drops_repeats: bool = False  # Data format 8.
+    drops_repeats: bool = False
 
 
 class OutboundChannel(msgspec.Struct, array_like=True, frozen=True, kw_only=True):

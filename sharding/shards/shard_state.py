@@ -123,7 +123,7 @@ class Chain:
         self.erasure_count = 0
         # No commit marker, and no record outside a transaction, is at or above this offset. Not replicated.
         self.settled_end = 0
-        # The erasures applied to this object, in every data format, so that caches notice them. Not replicated.
+        # The erasures applied to this object, so that caches notice them. Not replicated.
         self.applied_erasure_count = 0
         self.transactions = OpenTransactions()
         self.inbound = InboundChannels()
@@ -383,7 +383,7 @@ class _ForgottenState(msgspec.Struct, array_like=True, frozen=True):
 class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     """The serialized shard state. `indexes` has one offset index per partition (per split before data format 3).
 
-    `evictions` needs data format 7, and the later fields format 8. These are omitted until they are used.
+    `evictions` and the later fields are omitted until they are used, and early checkpoints lack them.
     """
 
     version: int

@@ -5,8 +5,8 @@ after its last progress or heartbeat (`sync.hold_rules`). It then holds however 
 the topic's watermark has already passed it by more than the hold. After an outage of the cloud, every channel that the
 watermark has not passed holds again.
 
-Before data format 8, activity is not recorded. A channel then holds until it is more than `sync.hold.ms` behind the
-candidate, or its watermark has not risen for that long.
+A channel that was last written before data format 8 has no recorded activity. It holds until it is more than
+`sync.hold.ms` behind the candidate, or its watermark has not risen for that long.
 
 The margin is for the ticks that are needed only for their cut, each of which advances the watermark by 1 ms.
 

@@ -75,7 +75,7 @@ class FenceResult(msgspec.Struct, frozen=True, array_like=True):
     """The result of a fence in one partition's log. `cut` is the last stable offset at the fence's position.
 
     `hold_ms` is the lowest timestamp above the last tick's watermark among the records between `cut` and the fence, or
-    None if there is no such record. `term` is that of the fence's entry, or 0 from an older release.
+    None if there is no such record. `term` is that of the fence's entry.
     """
 
     number: int

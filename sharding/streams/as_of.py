@@ -97,7 +97,7 @@ def hash_removals(starts: Sequence[int], erased: Sequence[Erasure], removed_coun
     """Return the removal checksum. `starts` has each partition's DeleteRecords offset and number of lost offsets."""
     if not any(starts) and not erased and not removed_count:
         return 0
-    # Tokens of data format 10 cover these fields. The digest includes a deletion's scope.
+    # These fields are part of the tokens that clients keep. The digest includes a deletion's scope.
     fields = [(one.salt, one.check, one.digest, one.end_offset) for one in erased]
     return crc32(msgspec.msgpack.encode((starts, fields, removed_count))) or 1
 
@@ -111,8 +111,8 @@ def check_snapshot(
     """
     if token.watermark_ms is None:
         raise SnapshotGoneError(
-            "This token cannot be used as a snapshot: its result was incomplete, or came from a node with an older"
-            " release. Run the query again to get a new token."
+            "This token cannot be used as a snapshot: its result was incomplete. Run the query again to get a new"
+            " token."
         )
     if may_lack:
         return

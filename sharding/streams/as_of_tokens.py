@@ -27,10 +27,10 @@ SEALED_TICKS_MAX: Final = 8
 class AsOfToken(msgspec.Struct, array_like=True, frozen=True):
     """The stable end offset of each partition, and the last tick, as a query saw them.
 
-    The fields after `offsets` are unknown to the previous release, whose tokens have no `watermark_ms`. `uncut` is the
-    distance from the tick's cut to `offsets`. Runs up to `expired_ms` had already expired, and `removed` is a checksum
-    of all other removals. The query also saw the events that the ticks in `sealed` emitted, even beyond `offsets`,
-    because it read runs that were ahead of a log.
+    A token without `watermark_ms` is no snapshot, and has only its `offsets`. `uncut` is the distance from the tick's
+    cut to `offsets`. Runs up to `expired_ms` had already expired, and `removed` is a checksum of all other removals.
+    The query also saw the events that the ticks in `sealed` emitted, even beyond `offsets`, because it read runs that
+    were ahead of a log.
     """
 
     format: int

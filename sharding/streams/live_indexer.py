@@ -137,7 +137,7 @@ class LiveIndexer:
     def postpone_first_build(self, topic_id: bytes) -> Generator[None]:
         """Keep a topic that becomes a stream from being indexed while the block removes records from its packs.
 
-        The ledger's number cannot prevent that change before data format 11, or if an erasure is only reopened.
+        The ledger's number cannot prevent that change if an erasure is only reopened.
         """
         topic = self._topics.find(topic_id)
         if topic is None or topic.is_live:

@@ -117,14 +117,15 @@ class Declaration:
     def simplified(self) -> "Declaration":
         """Return the closest declaration without a path, a unit, `lenient` or the type `json`.
 
-        A timestamp in another unit than ms becomes a long, because an older loader would write milliseconds into it.
+        A timestamp in another unit than ms becomes a long, because a loader that reads only this form would write
+        milliseconds into it.
         """
         kind = AttributeType.STRING if self.kind is AttributeType.JSON else self.kind
         is_in_ms = self.unit is None or self.unit is TimeUnit.ms
         return Declaration(kind if is_in_ms else AttributeType.LONG, formula=self.formula, column=self.column)
 
     def unbound(self) -> "Declaration":
-        """Return this declaration without `logical` and its binding, which clients of data format 7 cannot parse."""
+        """Return this declaration without `logical` and its binding."""
         return replace(self, is_logical=False, binding=None)
 
     def expanded(self, name: str) -> "Declaration":

@@ -1,6 +1,6 @@
 """The operators that compare the strings of an attribute as exact numbers (docs/decisions/0135).
 
-Only the attributes in `schema.text.numbers` get them. That setting needs data format 10, so every node knows them.
+Only the attributes in `schema.text.numbers` get them.
 Their constants are strings too, which keeps all digits.
 """
 

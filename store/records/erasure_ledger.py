@@ -27,7 +27,7 @@ class LedgerEntry(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     `wrong_ms` is a time that the entry had from a wrong clock. A merge with an older copy does not bring it back.
 
-    A deletion has a `scope`, and the `record_count` of its latest request. Both need data format 11.
+    A deletion has a `scope`, and the `record_count` of its latest request.
     """
 
     salt: bytes

@@ -47,8 +47,8 @@ class Scope(msgspec.Struct, array_like=True, frozen=True):
 class Erasure(msgspec.Struct, array_like=True, frozen=True):
     """The erasure of one key below `end_offset`. `check` is a salted CRC that cheaply rules out most other keys.
 
-    A `scope` needs data format 11. It is a part of the digest, which then equals no key's digest, so code that knows
-    only keys removes nothing for a deletion.
+    A `scope` is a part of the digest, which then equals no key's digest, so code that knows only keys
+    removes nothing for a deletion.
     """
 
     salt: bytes

@@ -82,7 +82,7 @@ def plan_concatenation(
     with parquet_writer(empty_file, file_schema, ()) as writer:
         writer.add_key_value_metadata({FOOTER_KEY: footer.pack(), **entries})
 
-    # Only the Arrow schema has the digests of definitions, and the guard.
+    # Only the Arrow schema has the digests of definitions.
     arrow_schema = _get_arrow_schema(pq.read_metadata(empty_file))
     if any(_get_arrow_schema(run.parquet_metadata) != arrow_schema for run in runs):
         return None

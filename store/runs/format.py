@@ -15,9 +15,9 @@ Rows are sorted by (`_ts`, `_partition`, `_offset`). The key/value metadata is b
 `timesplit.run` is the zstd-compressed msgpack of `RunFooter`, and `timesplit.ledger` (main runs only) is the
 zstd-compressed ledger of the split's ticks.
 
-From data format 8 on, a merged or rewritten main run has `timesplit.ledger.pages` instead, which is the directory of
-`ledger_pages`. The pages directly precede the Parquet footer, where other readers never look. From data format 9
-on, a series copy (`series_format`) may precede both.
+A merged or rewritten main run has `timesplit.ledger.pages` instead, which is the directory of `ledger_pages`, unless it
+predates data format 8. The pages directly precede the Parquet footer, where other readers never look. A series copy
+(`series_format`) may precede both.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.

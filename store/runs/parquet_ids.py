@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Final
 
-from ..model.field_ids import HEADER_PATHS, list_digests, omit_guard
+from ..model.field_ids import HEADER_PATHS, list_digests
 from ..model.schema import Schema
 from .format import BATCH_COLUMNS, KEY_COLUMNS, LATE_COLUMNS, RECORD_COLUMNS
 
@@ -32,7 +32,7 @@ def map_ids(columns: Iterable[str], selected: Sequence[int]) -> dict[str, int]:
     """Return the id of every field, given the attribute columns and the result of `select_ids` for them."""
     if not selected:
         return {}
-    header_id, *ids = omit_guard(selected)
+    header_id, *ids = selected
     return BUILT_IN_IDS | dict(zip(HEADER_PATHS, count(header_id))) | dict(zip(columns, ids, strict=True))
 
 

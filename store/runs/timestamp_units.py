@@ -8,9 +8,9 @@ and our own footer always have milliseconds.
 `timestamp(us)` and `timestamp(ns)` attributes are exempt: they have their own unit everywhere, including summaries.
 Their fields have the metadata FIXED_UNIT, which Parquet keeps in its copy of the Arrow schema.
 
-In a guarded run (`store.model.field_ids`), `_ts` has that key with the value "false". The exporter of data format 7
-checks only for the key, so it finds an unexpected type and fails before it changes its table. A run in milliseconds
-would pass that check, so it also spells its time zone differently. The Parquet schema shows neither difference.
+Data formats 8 to 11 marked some runs as *guarded*, so that the Iceberg exporter of format 7 rejected them. The mark is
+only in the Arrow schema: `_ts` has the key of FIXED_UNIT with the value "false", and in a run in milliseconds its time
+zone is spelled "+00:00". Readers ignore both.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -45,15 +45,6 @@ def with_time_unit(schema: pa.Schema, unit: Literal["ms", "us"]) -> pa.Schema:
 
     kind = pa.timestamp(unit, "UTC")
     return pa.schema([field.with_type(kind) if counts_milliseconds(field) else field for field in schema])
-
-
-def add_guard(schema: pa.Schema) -> pa.Schema:
-    """Return the schema of a run's file, whose first field is `_ts`, as that of a guarded run."""
-    import pyarrow as pa
-
-    field = schema.field(0)
-    field = field.with_metadata(dict([*(field.metadata or {}).items(), (_FIXED_UNIT_KEY, b"false")]))
-    return schema.set(0, field.with_type(pa.timestamp("ms", _GUARDED_ZONE)) if field.type.unit == "ms" else field)  # pyright: ignore[reportAttributeAccessIssue] - it is a timestamp
 
 
 def microsecond_columns(metadata: pq.FileMetaData) -> frozenset[str]:

@@ -4,17 +4,15 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
-from msgspec.structs import replace
 from pyiceberg.catalog.noop import NoopCatalog
 from pyiceberg.manifest import ManifestEntryStatus
 from pyiceberg.table import Table
 from pyiceberg.table.metadata import TableMetadataUtil
 
-from raft.formats import CURRENT_RELEASE
+from sharding.cluster.catalog import Catalog
 from sharding.iceberg import service, sweeper, updater
 from sharding.remote import guarded_bucket, janitor
 from sharding.streams.runs import evictor, merger, uploader
-from tests.support import node_cluster
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.query_cluster import SCHEMA
 from tests.support.spread_cluster import SpreadCluster
@@ -50,6 +48,10 @@ class IcebergNodes(SpreadCluster):
     """Tables are updated only by `update`, unless the cluster `is_automatic`."""
 
     bucket: MemoryBucket
+
+    def __init__(self, folder, size):
+        super().__init__(folder, size)
+        self._old_format = pytest.MonkeyPatch()
 
     @property
     def records(self):
@@ -87,12 +89,13 @@ class IcebergNodes(SpreadCluster):
         services, published = leader.services, self.history(leader.node_id, "s").published
         await services.run_merges._merge(services.topics.get(self.topic_id), published[first:end])
 
-    async def upgrade(self):
-        """Restart the nodes one by one with the current release."""
-        for node_id in [one.node_id for one in self.running]:
-            await self.stop(node_id)
-            await self.start(node_id)
-        await self.until(lambda: all(one.node.shard_access.may_use(8) for one in self.running), what="format 8")
+    def withhold_field_ids(self):
+        """Create topics, runs and tables as data format 7 did, until `upgrade`. No node may restart meanwhile."""
+        self._old_format.setattr(Catalog, "assign_field_ids", lambda _, topic, **__: topic)
+        self._old_format.setattr(updater.TableUpdater, "_needs_table_ids", False)
+
+    def upgrade(self):
+        self._old_format.undo()
 
     async def make_updater(self, node_id=None):
         node = self.node(node_id) if node_id else (await self.wait_for_leader("s")).node
@@ -143,11 +146,8 @@ def list_data_files(table):
 
 
 @asynccontextmanager
-async def iceberg_nodes(
-    folder, size=1, *, settings=None, is_automatic=False, has_listeners=False, data_format=CURRENT_RELEASE.highest
-):
+async def iceberg_nodes(folder, size=1, *, settings=None, is_automatic=False, has_listeners=False, has_field_ids=True):
     nodes = IcebergNodes(folder, size)
-    release = replace(CURRENT_RELEASE, highest=data_format)
     nodes.bucket, nodes.has_listeners = MemoryBucket(), has_listeners
     nodes.remote = settings or nodes.bucket.settings(build_table=build_in_thread, table_update_ms=20)
     with pytest.MonkeyPatch.context() as patch:
@@ -161,12 +161,10 @@ async def iceberg_nodes(
         if not is_automatic:
             patch.setattr(updater.TableUpdater, "is_due", False)
         try:
-            with pytest.MonkeyPatch.context() as older:
-                older.setattr(node_cluster, "CURRENT_RELEASE", release)
-                await nodes.start(*range(1, size + 1))
-            await nodes.until(
-                lambda: all(one.node.shard_access.may_use(data_format) for one in nodes.running), what="the format"
-            )
+            if not has_field_ids:
+                nodes.withhold_field_ids()
+            await nodes.start(*range(1, size + 1))
             yield nodes
         finally:
+            nodes.upgrade()
             await nodes.close()

@@ -19,6 +19,7 @@ from store.runs.format import LATE_COLUMNS, record_schema
 from store.runs.manifest import RunKind
 from store.runs.timestamp_units import in_milliseconds
 from tests.store.history import SCHEMA, in_order, make_trades, raw_batch
+from tests.support.old_runs import writing_old_runs
 from timesplit.iceberg import tables
 from timesplit.iceberg.columns import StoredFile, read_run, to_data_file
 from timesplit.iceberg.hidden_rows import NOTHING_HIDDEN
@@ -107,7 +108,8 @@ class Runs:
         attributes = {} if schema is None else schema.declared()
         self.field_ids = self.field_ids.extend(attributes)
         ids = select_ids(self.field_ids, attributes) if has_ids and not is_old else []
-        write_run(path, kind, schema, [batch], use_microseconds=not is_old, field_ids=ids)
+        with writing_old_runs(unit="ms" if is_old else "us"):
+            write_run(path, kind, schema, [batch], field_ids=ids)
         self.current.append(path)
         return path
 

@@ -12,7 +12,6 @@ from uuid import UUID
 
 from raft.configuration import Peer
 from raft.errors import NotLeaderError as RaftNotLeaderError
-from raft.formats import CURRENT_RELEASE
 from raft.interfaces import Buffer, Index, LogPosition, NodeId, Role, RoleChange, Term
 from sharding.api.topics import Topic
 from sharding.cluster.catalog import Catalog, ShardRecord, TopicRecord
@@ -181,7 +180,6 @@ class MemoryNode:
         self.disk = DiskStatus()
         self.now_ms = cluster.clock
         self.common_time = TrustedClock(cluster.clock)
-        self.data_format = CURRENT_RELEASE.highest
         self._observers: list[Callable[[], None]] = []
         self.catalog_shard = self._shard(0, [self.catalog])
 
@@ -278,9 +276,6 @@ class MemoryNode:
 
     async def publish_run(self, command: PublishRun) -> bool:
         return await self.submit(0, command) is True
-
-    def may_use(self, number: int) -> bool:
-        return number <= self.data_format
 
     def may_merge(self, topic_id: bytes, *, can_wait: bool = False) -> bool:
         del topic_id, can_wait

@@ -18,7 +18,6 @@ def write_run(
     batches: Iterable[pa.RecordBatch],
     metadata: Mapping[str, bytes] | None = None,
     *,
-    use_microseconds: bool = True,
     field_ids: Sequence[int] = (),
 ) -> RunDescription:
     """Write a run from batches in event order that have the columns of `format.record_schema`.
@@ -26,7 +25,7 @@ def write_run(
     `metadata` has additional footer entries, which are stored with `format.encode_metadata`.
     """
     digest = 0
-    with RunWriter(path, kind, schema, use_microseconds=use_microseconds, field_ids=field_ids) as writer:
+    with RunWriter(path, kind, schema, field_ids=field_ids) as writer:
         for batch in batches:
             digest += compute_digest(batch)
             writer.append(batch)

@@ -1,7 +1,7 @@
 """Makes the schema and the name mapping of an automatic table follow its topic's attributes. Pure.
 
-The fields have the topic's ids (`store.model.field_ids`). Before data format 8 the table assigns them, and the topic
-then takes them over. The schema has an attribute only if no current file stores it with another definition.
+The fields have the topic's ids (`store.model.field_ids`). A table from before data format 8 has assigned its own, which
+the topic takes over. The schema has an attribute only if no current file stores it with another definition.
 
 Runs without ids need the name mapping, which serves all snapshots. PyIceberg rejects a file with a column that the
 mapping lacks, so a name stays in the mapping for as long as a snapshot may have a file with it. These rules apply while

@@ -39,8 +39,6 @@ from .uploaded_runs import UploadedRuns
 
 ATTEMPTS_MAX: Final = 5
 LOCAL: Final = "file:"
-# The last snapshot whose files are known to have the table's field ids.
-CHECKED_SNAPSHOT: Final = "timesplit.checked-snapshot-id"
 PROPERTIES: Final[Mapping[str, str]] = {
     # The export expires snapshots and deletes files itself.
     "gc.enabled": "false",
@@ -177,8 +175,6 @@ class _TableUpdate:
             and source in required
             and not (location.startswith(LOCAL) and self._folder.is_outdated(base_name(location), required[source]))
         }
-        if metadata.properties.get(CHECKED_SNAPSHOT) != str(metadata.current_snapshot_id):
-            unchanged = self._omit_misread(unchanged, required)
         obsolete = [file for location, file in current_files.items() if location not in unchanged]
         runs = _read_runs([required[source] for source in sorted(required.keys() - unchanged.values())], self._stream)
         if runs:
@@ -212,25 +208,7 @@ class _TableUpdate:
             if not self._snapshots.added_count and (missing or self._cleanup.is_due(retained)):
                 self._snapshots.add(Operation.REPLACE)
         self._changes.set_properties(progress_properties(advance(self._progress, (run.positions for run in runs))))
-        self._changes.set_properties({CHECKED_SNAPSHOT: str(self._changes.table_metadata.current_snapshot_id)})
         return len(runs), len(obsolete)
-
-    def _omit_misread(
-        self, files: Mapping[str, ExportedName], runs: Mapping[ExportedName, Path]
-    ) -> dict[str, ExportedName]:
-        """Return the files without those whose field ids are not the table's, which an older release may have added."""
-        kept: dict[str, ExportedName] = {}
-        for location, source in files.items():
-            is_local = location.startswith(LOCAL)
-            file = Path(location.removeprefix("file://")) if is_local else self._stream.uploaded.open(runs[source])
-            if read_run(file).field_ids.items() <= self._schema.ids.items():
-                kept[location] = source
-        if count := len(files) - len(kept):
-            self._warnings.append(
-                f"{count} of the table's files had other field ids than the table, and were replaced. If an older"
-                " release exported them, earlier snapshots have wrong columns. Do not export with that release again."
-            )
-        return kept
 
     def _required_files(self) -> dict[ExportedName, Path]:
         """Return the runs by the name that their data files must have. Runs are opened only if rows are hidden."""

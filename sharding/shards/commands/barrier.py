@@ -1,4 +1,4 @@
-"""The `Barrier` command, with which a leader waits for everything that it has admitted. It needs data format 11."""
+"""The `Barrier` command, with which a leader waits for everything that it has admitted."""
 
 from typing import TYPE_CHECKING, ClassVar
 

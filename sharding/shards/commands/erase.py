@@ -21,9 +21,9 @@ class Erase(StructCommand, frozen=True):
 
     A deletion ends at its own end offset instead, unless the partition ends earlier, so repeating it deletes no more.
 
-    With `is_over`, it removes the erasure instead, because no replica has its records any more. With `is_counted` (data
-    format 7), it increments the partition's `erasure_count`, from which an incremental backup learns that saved records
-    are gone.
+    With `is_over`, it removes the erasure instead, because no replica has its records any more. With `is_counted`, it
+    increments the partition's `erasure_count`, from which an incremental backup learns that saved records are gone.
+    Only the logs of data formats before 7 have erasures that start without it.
 
     The result is the erasure's end offset, or `TOO_MANY`. It is None if the partition is not on this shard, or if the
     erasure to remove has been extended or is already removed.
@@ -66,7 +66,7 @@ class Erase(StructCommand, frozen=True):
 
 
 class ReopenErasures(StructCommand, frozen=True):
-    """Opens erasures of the ledger again, with their own end offsets, because their records are back. Data format 8."""
+    """Opens erasures of the ledger again, with their own end offsets, because their records are back."""
 
     TYPE: ClassVar[int] = 100
 
@@ -80,7 +80,7 @@ class ReopenErasures(StructCommand, frozen=True):
 
 
 class EndErasures(StructCommand, frozen=True):
-    """Removes many erasures at once, like `Erase` with `is_over`. They are no longer reported. Data format 8."""
+    """Removes many erasures at once, like `Erase` with `is_over`. They are no longer reported."""
 
     TYPE: ClassVar[int] = 101
 
@@ -96,7 +96,7 @@ class EndErasures(StructCommand, frozen=True):
 
 
 class RecordRollback(StructCommand, frozen=True):
-    """Notes that the ledger's entries up to number `last` do not cover the offsets from `end_offset` on. Data format 8.
+    """Notes that the ledger's entries up to number `last` do not cover the offsets from `end_offset` on.
 
     It precedes the records at reused offsets, so a recovery that has them needs no current catalog.
     """

@@ -1,4 +1,4 @@
-"""The command that moves the position of a materialized view. It needs data format 8."""
+"""The command that moves the position of a materialized view."""
 
 from typing import TYPE_CHECKING, ClassVar
 

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class ReportOutage(StructCommand, frozen=True):
-    """Changes no replicated state; `sharding.streams.outages` observes it. Data format 7.
+    """Changes no replicated state; `sharding.streams.outages` observes it.
 
     `cause` is a `watermark_hold.OutageCause`, and `length_ms` is how long the outage had lasted when this was proposed.
     The cause `outages.SCHEMA_REJECTION` only interrupts silence, and holds no watermark.
@@ -27,7 +27,7 @@ class ReportOutage(StructCommand, frozen=True):
 
 
 class ReportRejections(StructCommand, frozen=True):
-    """Lists all topics whose records the leader now rejects for lack of memory. Changes no state. Data format 8."""
+    """Lists all topics whose records the leader now rejects for lack of memory. Changes no state."""
 
     TYPE: ClassVar[int] = 22
 

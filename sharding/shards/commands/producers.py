@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 class SweepProducers(StructCommand, frozen=True):
-    """Runs `ProducerTable.sweep` in these (topic id, partition) pairs. It needs data format 9."""
+    """Runs `ProducerTable.sweep` in these (topic id, partition) pairs."""
 
     TYPE: ClassVar[int] = 11
 

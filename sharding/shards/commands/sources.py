@@ -1,4 +1,4 @@
-"""The commands that change a partition's sync channels, in the cloud and at the edge. They need data format 7."""
+"""The commands that change a partition's sync channels, in the cloud and at the edge."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, ClassVar
@@ -76,7 +76,7 @@ class RestoreChannels(StructCommand, frozen=True):
 
 
 class FollowChannels(StructCommand, frozen=True):
-    """Replaces channels of a standby with those of its primary. Data format 11."""
+    """Replaces channels of a standby with those of its primary."""
 
     TYPE: ClassVar[int] = 115
 

@@ -61,7 +61,7 @@ class Close(StructCommand, frozen=True):
 
 
 class ForgetSplits(StructCommand, frozen=True):
-    """Removes the write splits before the published split `number`, which ends at `sealed_tick`. Needs data format 8.
+    """Removes the write splits before the published split `number`, which ends at `sealed_tick`.
 
     Partition 0 keeps their opening and closing times, except for the splits in `obsolete`, at which no manifest begins
     or ends.
@@ -129,7 +129,7 @@ class RaiseLogStart(StructCommand, frozen=True):
 
 
 class RaiseLocalStart(StructCommand, frozen=True):
-    """Lets replicas delete their packs below `offset`, because the object store has them. It needs data format 7.
+    """Lets replicas delete their packs below `offset`, because the object store has them.
 
     `compacted_end` is the offset below which those packs were compacted, if the topic was compacted earlier.
     """

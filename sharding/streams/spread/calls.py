@@ -1,4 +1,4 @@
-"""Typed calls to a replica of a shard or a holder of a split, with a retry on the next one. They need data format 7."""
+"""Typed calls to a replica of a shard or a holder of a split, with a retry on the next one."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence

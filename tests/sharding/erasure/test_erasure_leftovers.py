@@ -9,7 +9,6 @@ import pytest
 from oscompat.folders import find_paths
 from sharding.api.topics import NewTopic
 from sharding.erasure.status import ResidueLocation
-from sharding.errors import InvalidReplicasError
 from sharding.files.registry import FileRegistry
 from sharding.streams.runs import seal_runner
 from store.packs.names import PackName
@@ -18,7 +17,7 @@ from tests.sharding.erasure.test_erasures_on_nodes import ErasingNodes, wait_unt
 from tests.sharding.erasure.test_former_replicas import shard_of, wait_for_erasure
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.support.disk_bytes import files_with
-from tests.support.node_cluster import FORMAT_6, wall_ms
+from tests.support.node_cluster import wall_ms
 from tests.support.services import pause_service
 from tests.support.time_nodes import SCHEMA
 
@@ -164,41 +163,5 @@ async def test_the_links_of_a_killed_seal_of_another_topic_do_not_outlive_an_era
         await nodes.node(1).erasures.erase("t", key)
         await wait_for_erasure(nodes)
         assert files_with(tmp_path, key) == []
-    finally:
-        await nodes.close()
-
-
-@pytest.mark.parametrize("was_separated", [False, True])
-async def test_at_format_6_a_manually_sealed_topic_stays_together_and_can_be_erased(
-    tmp_path: Path, monkeypatch, was_separated
-):
-    monkeypatch.setattr("sharding.cluster.replicas.membership.COLOCATE_AFTER_S", 0.0)
-    nodes = ErasingNodes(tmp_path, 2, release=FORMAT_6)
-    try:
-        await nodes.start(1, 2)
-        node = nodes.node(1)
-        topic = await node.topic_admin.create_topic(NewTopic(name="t", partitions=2, replication_factor=1))
-        shards = node.catalog.topics[topic.topic_id.bytes].shards
-        for shard_id in shards:
-            await node.cluster_admin.move_shard(shard_id, [1])
-        await nodes.until(lambda: all(one in node.shards and node.shards[one].is_leader for one in shards))
-        events = await nodes.insert(1, topic, range(wall_ms() - 100, wall_ms() - 90))
-        await nodes.seal(topic)
-        with pytest.raises(InvalidReplicasError):
-            await node.topic_admin.create_partitions("t", 3, replicas=[[2]])
-        if was_separated:
-            # The previous release moves only the requested shard.
-            await node._follower.membership._set_assignment(node.catalog.shards[shards[0]], [2])
-        else:
-            await node.cluster_admin.move_shard(shards[0], [2])
-            assert [node.catalog.shards[one].replicas for one in shards] == [(2,), (2,)]
-        await nodes.until(lambda: shards[0] not in node.shards)
-        await nodes.until(lambda: len({node.catalog.shards[one].replicas for one in shards}) == 1)
-        await nodes.wait_for_leader(topic)
-        key = b"k%d" % events[3][0]
-        await node.erasures.erase("t", key)
-        await wait_for_erasure(nodes)
-        assert files_with(tmp_path, key) == []
-        assert any(path.endswith(".parquet") for path in files_with(tmp_path, b"k%d" % events[4][0]))
     finally:
         await nodes.close()

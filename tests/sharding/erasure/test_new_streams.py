@@ -8,7 +8,6 @@ import pytest
 
 from gateway.http.problems import classify_error
 from gateway.kafka.error_map import to_error_code
-from raft.formats import CURRENT_RELEASE, Release
 from sharding.cluster.catalog_commands import SetConfig
 from sharding.erasure.disk_check import STAMPS_NAME, DiskCheck
 from sharding.erasure.phases import Phase, Report
@@ -45,7 +44,6 @@ pytestmark = pytest.mark.virtual_time
 SCHEMA = TopicChanges(schema={"n": "long"})
 VIEWS = {"view.enabled": "true"}
 SILENT = Report(unreachable=[4])
-FORMAT_10 = Release("0.4", CURRENT_RELEASE.lowest, 10)
 
 
 async def write_records(site):
@@ -89,7 +87,7 @@ async def read_time_view(site):
 
 
 async def convert_unchecked(site):
-    """Make the topic a stream as a node of release 0.4 does."""
+    """Make the topic a stream without the ledger's condition, which does not notice an erasure that is reopened."""
     await site.first.remote.storage.submit(SetConfig(site.topic_id, tuple(VIEWS.items())))
     await site.first.remote.storage.cluster.barrier()
 
@@ -167,9 +165,8 @@ async def test_a_stream_can_be_changed_during_an_erasure(tmp_path):
         assert await list_offsets(site.first) == [0, 2, 3, 4]
 
 
-@pytest.mark.parametrize("release", [CURRENT_RELEASE, FORMAT_10], ids=["current", "format-10"])
-async def test_a_replica_that_is_down_prevents_the_change_only_while_the_erasure_is_open(tmp_path, release):
-    async with pack_site(tmp_path, {}, size=3, release=release) as site:
+async def test_a_replica_that_is_down_prevents_the_change_only_while_the_erasure_is_open(tmp_path):
+    async with pack_site(tmp_path, {}, size=3) as site:
         await write_records(site)
         await site.stop(3)
         await retry(lambda: site.first.erasures.erase("t", KEY))
@@ -249,19 +246,9 @@ async def test_two_changes_that_make_a_stream_only_together_are_checked(tmp_path
             await site.configure({"cleanup.policy": "delete"})
 
 
-async def test_format_10_gets_no_condition_that_older_nodes_would_ignore(tmp_path):
-    async with pack_site(tmp_path, {}, release=FORMAT_10) as site:
-        commands = []
-        site.first.remote.storage.cluster.catalog_shard.observe_commands(
-            SetConfig, lambda command, _result, _at: commands.append(command)
-        )
-        await site.configure(VIEWS)
-        assert [one.ledger_number for one in commands] == [None]
-
-
 @pytest.mark.parametrize("step", ["rewrite", "swap"])
 async def test_an_unchecked_change_does_not_index_a_local_pack_that_is_being_rewritten(tmp_path, monkeypatch, step):
-    async with pack_site(tmp_path, {}, release=FORMAT_10) as site:
+    async with pack_site(tmp_path, {}) as site:
         await write_records(site)
         has_index = []
 
@@ -287,7 +274,7 @@ async def test_an_unchecked_change_does_not_index_a_local_pack_that_is_being_rew
 
 
 async def test_an_unchecked_change_keeps_an_evicted_pack_until_it_is_sealed(tmp_path, monkeypatch):
-    async with pack_site(tmp_path, EVICTED, release=FORMAT_10) as site:
+    async with pack_site(tmp_path, EVICTED) as site:
         await remote.write(site, [b"a", KEY, b"b"])
         await remote.write(site, [b"c"])  # The watermark passes the erased record, so that it can be sealed.
 
@@ -309,7 +296,7 @@ async def test_an_unchecked_change_keeps_an_evicted_pack_until_it_is_sealed(tmp_
 
 
 async def test_a_snapshot_rebuilds_an_index_that_has_erased_events(tmp_path):
-    async with pack_site(tmp_path, {}, size=3, release=FORMAT_10) as site, pause_searches():
+    async with pack_site(tmp_path, {}, size=3) as site, pause_searches():
         await write_records(site)
         await site.until_settled()
         await site.stop(3)

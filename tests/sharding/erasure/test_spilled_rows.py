@@ -47,7 +47,6 @@ async def test_an_erasure_waits_for_older_statements_on_its_topic_and_then_for_t
         ]
         (replica,) = shard_of(cluster, topic).replicas
         other = cluster.node(3 - replica)
-        await cluster.until(lambda: all(cluster.node(one).catalog.format >= 8 for one in (1, 2)))
         engine = wire_queries(Settings(data=tmp_path), other).sql._context.engine
         # The files of a worker that was killed stay until it has exited.
         guard, file = SpillGuard(engine.spill), engine.spill.folder / "0" / "duckdb_temp_block-1.block"

@@ -56,7 +56,7 @@ async def test_a_table_that_is_enabled_later_has_the_ids_of_sealed_merged_and_er
 
 
 async def test_with_ids_names_are_exchanged_at_once_and_older_snapshots_keep_a_retyped_column(tmp_path):
-    async with open_table(tmp_path, data_format=8) as nodes:
+    async with open_table(tmp_path, has_field_ids=True) as nodes:
         first = (await nodes.load()).current_snapshot().snapshot_id
         before = (await nodes.load()).scan().to_arrow().to_pylist()
         await alter(nodes, {"x": "as word", "word": "as x", "n": "double"})
@@ -76,15 +76,15 @@ async def test_with_ids_names_are_exchanged_at_once_and_older_snapshots_keep_a_r
 
 @pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.evidence)])
 async def test_an_upgrade_keeps_the_table_s_ids_and_the_command_rewrites_evicted_runs(tmp_path, capsys, size):
-    async with iceberg_nodes(tmp_path, size, data_format=7, has_listeners=True) as nodes:
+    async with iceberg_nodes(tmp_path, size, has_field_ids=False, has_listeners=True) as nodes:
         await nodes.create_stream(schema=SCHEMA, local_retention_ms="0")
         await nodes.update()
         await alter(nodes, {"x": None, "flag": "boolean"})
         await nodes.add_splits(2)
         before = (await nodes.update()).schema()
-        with pytest.raises(TimesplitError, match="format 8"):
+        with pytest.raises(TimesplitError, match="update of its Iceberg table"):
             await run_command(nodes, splits, "s", "--rewrite")
-        await nodes.upgrade()
+        nodes.upgrade()
         await nodes.update()
         await nodes.add_splits()
         await nodes.until(lambda: nodes.records.get_topic(nodes.topic_id).splits[1].is_evicted, what="the eviction")
@@ -112,11 +112,11 @@ async def test_an_upgrade_keeps_the_table_s_ids_and_the_command_rewrites_evicted
 
 
 async def test_the_command_reports_a_failure_and_then_rewrites_runs_whose_schema_was_removed(tmp_path):
-    async with iceberg_nodes(tmp_path, data_format=7, has_listeners=True) as nodes:
+    async with iceberg_nodes(tmp_path, has_field_ids=False, has_listeners=True) as nodes:
         await nodes.create_stream(schema=SCHEMA, iceberg_enable="false", runs_enabled="true")
         await nodes.add_splits()
         await configure(nodes, schema=None, aggregates=None, indexes=None)
-        await nodes.upgrade()
+        nodes.upgrade()
         with (
             patch.object(RunMerger, "_run_job", side_effect=JobError("killed")),
             pytest.raises(TimesplitError, match="killed"),

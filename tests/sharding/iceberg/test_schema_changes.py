@@ -73,8 +73,8 @@ async def check_table(nodes, **keys):
 
 
 @asynccontextmanager
-async def open_table(tmp_path, data_format=7, **options):
-    async with iceberg_nodes(tmp_path, data_format=data_format, **options) as found:
+async def open_table(tmp_path, *, has_field_ids=False, **options):
+    async with iceberg_nodes(tmp_path, has_field_ids=has_field_ids, **options) as found:
         await found.create_stream(schema=SCHEMA)
         await found.add_splits()
         await found.update()
@@ -160,7 +160,7 @@ async def test_a_type_change_that_is_undone_keeps_the_column_in_older_snapshots(
 
 
 async def test_a_rewritten_split_is_outdated_until_the_table_has_the_values_of_an_added_column(tmp_path):
-    async with open_table(tmp_path, data_format=8) as nodes:
+    async with open_table(tmp_path, has_field_ids=True) as nodes:
         service = nodes.node(1).iceberg
         await service.close()
         service._updaters[nodes.topic_id] = updater = await nodes.make_updater()

@@ -25,6 +25,7 @@ from tests.support.iceberg_nodes import (
     read_rows,
 )
 from tests.support.memory_bucket import MemoryBucket
+from tests.support.old_runs import writing_old_runs
 from tests.support.services import pause_service
 from timesplit.iceberg import table_job
 from timesplit.observability.readiness import _remote_reasons
@@ -119,7 +120,7 @@ async def test_no_snapshot_lacks_or_repeats_rows_while_uploads_and_merges_overta
 async def test_runs_in_milliseconds_or_with_deleted_records_are_copied_and_retired_with_their_source(tmp_path):
     async with iceberg_nodes(tmp_path) as nodes:
         await nodes.create_stream()
-        with patch.object(nodes.node(1).shard_access, "may_use", lambda number: number < 7):
+        with writing_old_runs(unit="ms"):
             await nodes.add_splits()
         await nodes.add_splits(2)
         table = await nodes.update()
@@ -220,7 +221,7 @@ async def test_a_table_is_created_again_without_its_snapshot_but_not_by_a_node_w
 async def test_an_erased_key_leaves_the_table_and_its_copies_even_while_copying_is_disabled(tmp_path):
     async with iceberg_nodes(tmp_path) as nodes:
         await nodes.create_stream()
-        with patch.object(nodes.node(1).shard_access, "may_use", lambda number: number < 7):
+        with writing_old_runs(unit="ms"):
             await nodes.add_splits()
         await nodes.add_splits()
         before, key = list_data_files(await nodes.update()), nodes.rows["s"][0]["_key"]

@@ -115,7 +115,6 @@ async def backlog_cluster(folder, replicas, size=1, *, is_empty=False, remote=No
     nodes.remote = remote
     try:
         await nodes.start(*range(1, size + 1))
-        await nodes.until(lambda: all(one.node.shard_access.may_use(7) for one in nodes.running), what="format 7")
         await nodes.create_on("s", replicas, **configs)
         if not is_empty:
             await nodes.write_backlog()
@@ -156,17 +155,13 @@ async def test_all_replicas_wait_and_a_new_leader_seals_the_backlog(tmp_path):
         await nodes.check_result()
 
 
-async def test_a_replica_with_enough_memory_answers_unless_its_release_may_return_a_part(tmp_path, monkeypatch):
+async def test_a_replica_with_enough_memory_answers(tmp_path):
     async with backlog_cluster(tmp_path, [[1, 2], [1, 2]], 2) as nodes:
         nodes[2].node.maintenance.memory.bytes_max = 100 * LIMIT_BYTES
         await nodes.alter(STREAM)
         await nodes.until_paused(1)
         assert await nodes.count(EVENTUAL) == len(nodes.rows["s"])
-
-        monkeypatch.setattr(nodes.node(1).shard_access, "may_use", lambda number: number < 10)
         assert await nodes.count() == len(nodes.rows["s"])
-        with pytest.raises(IndexingError):
-            await nodes.stream(1, "s").aggregate(AggregateQuery(), consistency=EVENTUAL)
 
 
 async def test_the_backlog_of_a_spread_stream_is_sealed_although_its_leader_has_enough_memory(tmp_path):

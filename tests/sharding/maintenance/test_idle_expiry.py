@@ -5,7 +5,6 @@ from unittest.mock import patch
 
 import pytest
 
-from raft.formats import CURRENT_RELEASE, Release
 from sharding.api.groups import CommittedOffset, ConsumerHeartbeat, JoinSpec
 from sharding.api.topics import NewTopic
 from sharding.api.transactions import OffsetCommitSpec
@@ -172,22 +171,6 @@ async def test_idle_partitions_and_groups_are_swept_only_to_mark_and_to_expire()
         swept = [one.partitions for one in sweeps if isinstance(one, SweepProducers)]
         assert (swept, len(sweeps)) == ([[(topic.topic_id.bytes, 3)]] * 2, 4)
         assert not any(shard.state.producer_marks for shard in cluster.node(1).shards.values())
-
-
-async def test_nothing_is_swept_before_the_upgrade_and_idleness_counts_from_it():
-    async with node_cluster(1, components=EXPIRING, release=Release("8", CURRENT_RELEASE.lowest, 8)) as cluster:
-        await create_topic(cluster)
-        sweeps = record_sweeps(cluster[1])
-        await cluster.append("t", b"a", producer=Producer(1, 0, 0))
-        await commit(cluster, "g")
-        await asyncio.sleep(2 * LIMIT_S)
-        assert sweeps == []
-        await cluster.stop(1)
-        del cluster._settings["release"]
-        await cluster.start(1)
-        await asyncio.sleep(0.9 * LIMIT_S)
-        assert (list_producers(cluster[1]), list_groups(cluster[1])) == ({1}, {"g"})
-        await cluster.until(lambda: not list_producers(cluster[1]) and not list_groups(cluster[1]))
 
 
 async def test_nothing_is_marked_while_the_clock_is_behind_the_previous_run():

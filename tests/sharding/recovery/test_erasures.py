@@ -4,7 +4,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from sharding.api.data_formats import LEDGER_MIN_FORMAT
 from sharding.cluster.catalog import Catalog
 from sharding.recovery.erasures import apply_missed_cuts, extend_foreign, list_recorded, record_fork
 from sharding.remote.journal import Journal, JournalHead, JournalTopic
@@ -16,7 +15,6 @@ from store.records.erasures import Erasure
 
 def test_an_old_clusters_journal_does_not_erase_the_records_written_since_a_recovery():
     catalog, entry = Catalog(), LedgerEntry.of(Erasure.of(b"key", bytes(16)), 1, [100])
-    catalog.format = LEDGER_MIN_FORMAT
     record_fork(catalog, Mock(record=Mock(topic_id=b"t"), partitions=[Mock(end_offset=50)]), "old")
     catalog.restore(catalog.snapshot())
     topics = {b"t": JournalTopic(None, erasures={entry.digest: entry})}

@@ -11,7 +11,7 @@ from sharding.recovery.bucket_contents import BucketContents
 from sharding.recovery.catalog_reset import reset_catalog
 from sharding.recovery.journal_merge import merge_journal
 from sharding.remote.journal import Journal, JournalHead, JournalTopic
-from store.model.field_ids import FieldIds, omit_guard, select_ids
+from store.model.field_ids import FieldIds, select_ids
 
 IDS = FieldIds.create({"n": "long"})
 TOPIC = TopicRecord(bytes(16), "t", 1, {"remote.storage.enable": "true", "iceberg.enable": "true"}, 0, ())
@@ -39,6 +39,6 @@ def test_every_recovered_topic_has_ids_and_does_not_reuse_those_of_lost_changes(
     topics = [SimpleNamespace(record=one, history=SimpleNamespace(kept=[])) for one in records]
     reset_catalog(catalog, SimpleNamespace(node_id=1), CURRENT_RELEASE, topics)
     known, unnamed = (catalog.topics[one.topic_id].field_ids for one in records)
-    assert unnamed == FieldIds.create({}, has_runs=True)
-    assert omit_guard(select_ids(known, {"n": "long"})) == select_ids(IDS, {"n": "long"})
+    assert unnamed == FieldIds.create({})
+    assert select_ids(known, {"n": "long"}) == select_ids(IDS, {"n": "long"})
     assert known.extend({"new": "long"}).last_id > IDS.extend({"lost": "long"}).last_id

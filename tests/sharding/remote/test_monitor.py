@@ -30,7 +30,6 @@ async def run_nodes(*buckets, **settings):
     cluster._new_instance = create_with_bucket
     await cluster.start(*cluster.disks)
     try:
-        await cluster.until(lambda: all(one.node.shard_access.may_use(7) for one in cluster.running))
         yield cluster
     finally:
         for node_id in [*cluster.members]:

@@ -6,18 +6,15 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from raft.formats import Release
 from sharding.api.topics import NewTopic
-from sharding.cluster.catalog_commands import SetConfig
-from sharding.cluster.remote_catalog import DELETION_DELAY_MS, ObjectState, RemoteCatalog, RemotePack
-from sharding.cluster.remote_commands import ExpediteDeletions, ReplacePacks, ReportConflict
+from sharding.cluster.remote_catalog import DELETION_DELAY_MS, ObjectState, RemotePack
+from sharding.cluster.remote_commands import ExpediteDeletions, ReplacePacks
 from sharding.errors import InvalidConfigError, InvalidRequestError, MissingObjectError, RemoteStorageError
 from sharding.remote import guarded_bucket, janitor, storage, uploads
 from sharding.remote.uploads import UploadRejectedError
 from store.errors import DamagedRunError
-from tests.support import node_cluster as cluster_support
 from tests.support.memory_bucket import MemoryBucket
-from tests.support.node_cluster import FORMAT_6, NodeCluster, node_cluster
+from tests.support.node_cluster import NodeCluster
 from tests.support.services import pause_service
 
 pytestmark = pytest.mark.virtual_time
@@ -272,32 +269,6 @@ async def test_remote_storage_needs_a_bucket():
     with pytest.raises(InvalidConfigError, match="remote_url"):
         await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", configs=TIERED))
     await cluster.close()
-
-
-async def test_a_setting_that_an_early_release_ignored_causes_no_command_before_the_upgrade():
-    async with node_cluster(1, release=FORMAT_6, remote=MemoryBucket().settings()) as cluster:
-        node = cluster.node(1)
-        topic = await node.topic_admin.create_topic(NewTopic(name="t", configs={"cleanup.policy": "compact"}))
-        await node.remote.storage.submit(SetConfig(topic.topic_id.bytes, tuple(TIERED.items())))
-        await node.topic_admin.set_topic_configs("t", {"retention.ms": "5"})
-        await node.remote.janitor.step()
-        assert node.catalog.remote == RemoteCatalog()
-
-
-async def test_before_format_8_an_adoption_with_unknown_objects_needs_the_request_to_delete(tmp_path, monkeypatch):
-    monkeypatch.setattr(cluster_support, "CURRENT_RELEASE", Release("format 7", FORMAT_6.lowest, 7))
-    async with site(tmp_path, bucket := MemoryBucket()) as one:
-        await one.until_evictable(stored := await one.upload())
-        await pause_service("object store maintenance")
-        await one.storage.submit(ReportConflict(one.storage.records.marker, "9-f"))
-        bucket.objects[stored.key + "2"] = b"x"
-        with pytest.raises(InvalidRequestError, match="--delete-unknown"):
-            await one.remote.adopt()
-        await one.remote.janitor.step()
-        assert (one.storage.records.conflict, len(bucket.keys())) == ("9-f", 2)
-        await one.remote.adopt(deletes_unknown=True)
-        await one.remote.janitor.sweep()
-        assert (bucket.keys(), bucket.keys("/journal/"), one.storage.records.adoption.tag) == ([stored.key], [], "")
 
 
 async def test_old_versions_of_known_and_unknown_objects_are_reported_after_versioning_is_suspended(tmp_path):

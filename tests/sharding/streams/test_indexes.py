@@ -5,18 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from raft.formats import CURRENT_RELEASE, Release
-from sharding.api.data_formats import INDEXES_MIN_FORMAT, SERIES_MIN_FORMAT
 from sharding.api.topics import NewTopic
+from sharding.cluster.catalog_commands import SetConfig
 from sharding.errors import InvalidConfigError, InvalidRequestError
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.topics.configs import SERIES
 from store.model.queries import AggregateQuery, Condition, Function, Measure
 from store.model.schema import Schema
-from tests.sharding.cluster.test_format_version import MixedCluster
 from tests.sharding.streams.runs.test_merger import append_and_seal, files, published_files
 from tests.sharding.streams.test_streams import CONFIGS, Workload
 from tests.support.fake_clock import FakeClock
+from tests.support.node_cluster import node_cluster
 from tests.support.time_node import TimeNode, time_node
 
 pytestmark = pytest.mark.virtual_time
@@ -91,35 +90,14 @@ async def test_removing_an_attribute_removes_its_index(tmp_path: Path) -> None:
         assert topic.schema.indexes == ("x",)
 
 
-async def test_indexes_become_available_when_the_last_node_is_upgraded() -> None:
-    cluster = MixedCluster()
-    cluster.releases[3] = Release("old", CURRENT_RELEASE.lowest, INDEXES_MIN_FORMAT - 1)
-    try:
-        await cluster.start(1, 2, 3)
-        wanted = NewTopic(name="t", partitions=1, replication_factor=3, schema=Schema.of({"a": "long"}, (), ["a"]))
-        with pytest.raises(InvalidConfigError, match=r"Indexes .* all nodes are upgraded"):
-            await cluster.node(1).topic_admin.create_topic(wanted)
-        await cluster.restart(3, CURRENT_RELEASE)
-        await cluster.until(lambda: cluster.node(1).shard_access.may_use(INDEXES_MIN_FORMAT))
-        assert (await cluster.node(1).topic_admin.create_topic(wanted)).schema.indexes == ("a",)
-    finally:
-        await cluster.close()
-
-
-async def test_an_index_from_before_the_upgrade_gets_a_series_copy_only_on_request() -> None:
-    cluster = MixedCluster()
-    cluster.releases[3] = Release("old", CURRENT_RELEASE.lowest, SERIES_MIN_FORMAT - 1)
+async def test_an_index_from_before_data_format_9_gets_a_series_copy_only_on_request() -> None:
     schema = Schema.of({"a": "long", "b": "string"}, (), ["a"])
-    try:
-        await cluster.start(1, 2, 3)
+    async with node_cluster(1) as cluster:
         node = cluster.node(1)
-        assert SERIES not in (await node.topic_admin.create_topic(NewTopic(name="t", schema=schema))).configs
-        with pytest.raises(InvalidConfigError, match="data format 9"):
-            await alter_topic(node, "t", TopicChanges(configs={SERIES: '["a"]'}))
-        await cluster.restart(3, CURRENT_RELEASE)
-        await cluster.until(lambda: node.shard_access.may_use(SERIES_MIN_FORMAT))
+        topic = await node.topic_admin.create_topic(NewTopic(name="t", schema=schema))
+        assert topic.schema.series == ("a",)
+        await node.remote.storage.submit(SetConfig(topic.topic_id.bytes, ((SERIES, None),)))
+        assert SERIES not in node.topics.get("t").configs
+
         assert (await alter_topic(node, "t", TopicChanges(indexes=["a", "b"]))).schema.series == ("b",)
         assert (await alter_topic(node, "t", TopicChanges(configs={SERIES: '["a"]'}))).schema.series == ("a",)
-        assert (await node.topic_admin.create_topic(NewTopic(name="new", schema=schema))).schema.series == ("a",)
-    finally:
-        await cluster.close()

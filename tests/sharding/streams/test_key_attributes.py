@@ -7,6 +7,7 @@ from uuid import UUID
 import pyarrow.parquet as pq
 import pytest
 
+from sharding.cluster.catalog import TopicRecord
 from sharding.errors import SchemaUnavailableError
 from sharding.files.registry import split_folder
 from sharding.services.alter_topic import TopicChanges, alter_topic
@@ -152,7 +153,10 @@ async def test_a_final_query_waits_for_a_key_schema_and_for_a_guid(tmp_path, is_
 
 
 async def test_an_older_topic_ignores_schema_ids_in_headers_until_the_setting_is_changed(tmp_path, monkeypatch):
-    monkeypatch.setattr("sharding.services.topic_admin.HEADER_IDS_MIN_FORMAT", 99)
+    def make_old_record(**fields):
+        return TopicRecord(**fields | {"reads_header_ids": False})
+
+    monkeypatch.setattr("sharding.services.topic_admin.TopicRecord", make_old_record)
     registry = GuidRegistry()
     async with open_trades(tmp_path, registry) as trades:
         node = trades.node

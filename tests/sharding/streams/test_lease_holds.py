@@ -176,16 +176,6 @@ async def test_a_record_without_a_time_cannot_make_the_rest_of_its_upload_late(t
         assert (await load.settle())[1] == 0
 
 
-async def test_before_data_format_8_an_upload_is_stored_with_a_warning(tmp_path, monkeypatch):
-    async with loading(tmp_path) as load:
-        monkeypatch.setattr(lease_holds, "LEASE_MIN_FORMAT", 99)
-        inserts = Inserts(load.node, now_ms=wall_ms, limiter=anyio.CapacityLimiter(1))
-        records = RecordColumns([VALUE, VALUE], None, [T0 + 60_000, T0])
-        result = await inserts.insert_batches(load.node.topics.get("in"), records, is_upload=True)
-        (warning,) = result.lateness.list_warnings("in")
-        assert (result.accepted_count, "upgraded" in warning) == (2, True)
-
-
 def test_the_lowest_leases_are_kept_and_expired_ones_are_dropped():
     leases = Leases()
     for number in range(LEASES_MAX + 5, 0, -1):

@@ -22,6 +22,7 @@ from tests.sharding.streams.runs.test_tiering import (  # noqa: F401 - a fixture
 from tests.support.backup_nodes import backup_nodes
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_bucket import KINDS, MemoryBucket
+from tests.support.old_runs import to_format_7
 from tests.support.partitions import append_with_retry
 from tests.support.query_cluster import SCHEMA, query_cluster, read_in_parts
 from tests.support.spread_cluster import spread_cluster
@@ -145,12 +146,15 @@ async def test_a_compacted_topic_is_counted(tmp_path):
 async def test_runs_without_counts_are_examined_within_a_limit_and_get_counts_when_they_are_merged(
     tmp_path, monkeypatch
 ):
+    async def seal_as_format_7(runner, job, merge=seal_runner.SealRunner._merge):
+        return to_format_7(await merge(runner, job))
+
     monkeypatch.setattr(mistyped_monitor, "ROUND_PAUSE_S", 0)
     async with time_node(tmp_path, FakeClock()) as node:
         await create(node)
         stream = node.node.streams.get("t")
         with monkeypatch.context() as patch:
-            patch.setattr(seal_runner, "MISTYPED_COUNTS_MIN_FORMAT", 99)
+            patch.setattr(seal_runner.SealRunner, "_merge", seal_as_format_7)
             for first in range(0, 63, 7):
                 await send(node, range(first, first + 7), seals=True)
             assert list_counts(node) == [None] * 9
@@ -188,7 +192,6 @@ async def test_an_evicted_split_is_counted_without_the_bucket_unless_the_range_c
 @pytest.mark.system
 async def test_a_node_without_the_topic_counts_it_as_a_whole_and_in_parts(tmp_path, monkeypatch):
     async with query_cluster(tmp_path, 2) as nodes:
-        await nodes.until(lambda: all(one.node.shard_access.may_use(8) for one in nodes.running), what="format 8")
         topic = await nodes.create_on("s", [[1], [1]], schema=SCHEMA)
         await nodes.write("s", 20, 1_000, 2_000)
         await nodes.seal(topic)

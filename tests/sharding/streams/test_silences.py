@@ -6,9 +6,8 @@ from unittest.mock import patch
 
 import pytest
 
-from raft.formats import Release
 from raft.interfaces import NodeId
-from sharding.errors import InvalidConfigError, WriterSchemaPendingError
+from sharding.errors import WriterSchemaPendingError
 from sharding.services.inserts import Inserts, NewRecord
 from sharding.shards.retimer import BatchRetiming
 from store.model.events import Record
@@ -192,9 +191,3 @@ async def test_a_buffered_insert_is_flushed_before_the_watermark_passes_it(clust
         await asyncio.sleep(15)
         found = cluster.watermark()
         assert (node.buffers.state().records, found.late_count, found.watermark_ms > inserted_ms) == (0, 0, True)
-
-
-async def test_the_setting_waits_for_data_format_7(cluster_of):
-    async with cluster_of(1, configs={}, release=Release(lowest=3, highest=6)) as cluster:
-        with pytest.raises(InvalidConfigError, match="format 7"):
-            await cluster.node(1).topic_admin.set_topic_configs("t", {"idle.advance.ms": "5000"})

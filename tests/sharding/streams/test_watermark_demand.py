@@ -77,16 +77,6 @@ async def test_an_explicit_interval_and_strict_late_policies_are_never_deferred(
         assert await count_ticks(cluster) >= 9
 
 
-async def test_an_older_format_neither_defers_ticks_nor_sends_demand(tmp_path, monkeypatch):
-    monkeypatch.setattr(tick_deferral, "DEFERRAL_MIN_FORMAT", 1_000)
-    async with written_cluster(tmp_path, 2, {"replicas": [[1], [1]]}) as cluster:
-        assert await count_ticks(cluster) >= 9
-        received = []
-        cluster[1].services.timekeeper.on_demand = received.append
-        assert await cluster.node(2).streams.get("t").wait_for_tick(last_tick(cluster).number, 1)
-        assert not received
-
-
 @pytest.mark.parametrize(
     "replicas", [[[1, 2], [1, 2]], [[1], [1]], [[1], [2]]], ids=["follower", "no replica", "spread"]
 )

@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
-from raft.formats import Release
-from sharding.errors import InvalidConfigError, OverloadedError
+from sharding.cluster.catalog import TopicRecord
+from sharding.errors import OverloadedError
 from sharding.maintenance.memory_budget import MemoryBudget, MemorySettings
 from sharding.streams.watermark_timekeeper import TickRequest
 from tests.support.node_cluster import wall_ms
@@ -213,11 +213,13 @@ class _Cache:
         """Do nothing, since this cache is always empty."""
 
 
-async def test_the_setting_and_its_default_wait_for_data_format_7(cluster_of):
-    async with cluster_of(1, release=Release(lowest=3, highest=6)) as cluster:
-        with pytest.raises(InvalidConfigError, match="format 7"):
-            await cluster.node(1).topic_admin.set_topic_configs("t", {"recovery.ms": "5000"})
-        cluster._settings["release"] = Release(lowest=3, highest=7)
+async def test_a_topic_from_before_data_format_7_is_held_only_once_it_has_the_setting(cluster_of, monkeypatch):
+    def make_old_record(**fields):
+        return TopicRecord(**fields | {"recovery_ms": 0})
+
+    monkeypatch.setattr("sharding.services.topic_admin.TopicRecord", make_old_record)
+    async with cluster_of(1) as cluster:
+        monkeypatch.setattr("sharding.services.topic_admin.TopicRecord", TopicRecord)
         await cluster.restart(20)
         await cluster.create("new")
         node = cluster.node(1)
@@ -234,9 +236,8 @@ async def test_the_setting_and_its_default_wait_for_data_format_7(cluster_of):
         assert 4 < await cluster.measure_hold_s() < 7
 
 
-@pytest.mark.parametrize(("highest", "held"), [(8, ["t"]), (7, ["t", "u"])])
-async def test_a_brief_rejection_for_memory_holds_only_its_topic_from_data_format_8(cluster_of, highest, held):
-    async with cluster_of(2, release=Release(lowest=3, highest=highest)) as cluster:
+async def test_a_brief_rejection_for_memory_holds_only_its_topic(cluster_of):
+    async with cluster_of(2) as cluster:
         await cluster.create("u")
         await cluster.produce(4, name="u")
         shard = cluster.shard(1)
@@ -244,7 +245,7 @@ async def test_a_brief_rejection_for_memory_holds_only_its_topic_from_data_forma
         with pytest.raises(OverloadedError):
             await cluster.append_once("t", VALUE, index=1)
         shard.memory_errors = {}
-        for expected in (held, []):
+        for expected in (["t"], []):
             await asyncio.sleep(1.5 if expected else 5)
             for member in cluster.running:
                 assert [name for name in "tu" if member.node.streams.get(name).watermark().recovery] == expected

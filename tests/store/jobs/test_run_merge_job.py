@@ -16,6 +16,7 @@ from store.jobs import run_merge_job as run_merging
 from store.jobs import seal_job as merge_job
 from store.jobs.base import JobResult
 from store.jobs.run_merge_job import RunMergeJob, run
+from store.model.field_ids import FieldIds, select_ids
 from store.model.ticks import no_tick
 from store.records.erasures import Erasure
 from store.runs import codec_choice, concatenation, row_group_encoder
@@ -29,6 +30,7 @@ from store.runs.timestamp_units import microsecond_columns
 from tests.store.history import SCHEMA, make_trades
 from tests.store.jobs.test_seal_job import Log, events_in, make_job, make_ticks
 from tests.support.codec_runs import list_codecs
+from tests.support.old_runs import writing_old_runs
 from tests.support.tiers import sampled
 
 
@@ -163,6 +165,20 @@ def test_the_worker_process_merges_or_reports_an_error(tmp_path: Path) -> None:
             JobResult.read(done.stdout, done.returncode, SplitManifest)
 
 
+def test_a_job_with_the_fields_of_another_format_is_rejected_with_that_format() -> None:
+    with pytest.raises(JobError, match="has format 2"):
+        RunMergeJob.unpack(msgspec.msgpack.encode([2, True]))
+
+
+def test_the_manifest_of_a_guarded_run_has_its_topic_s_field_ids(tmp_path: Path) -> None:
+    log = Log(tmp_path / "log", make_trades(30, seed=6)).write(6)
+    assigned = FieldIds.create(SCHEMA.declared())
+    selected = select_ids(assigned, SCHEMA.declared())
+    (manifest,) = seal_splits(log, tmp_path, [make_ticks(log, 6, 2)], field_ids=selected)
+    assert msgspec.structs.replace(manifest, field_ids=[*selected, 0]).has_field_ids(assigned)
+    assert not msgspec.structs.replace(manifest, field_ids=[]).has_field_ids(assigned)
+
+
 def test_an_older_manifest_describes_a_single_split(tmp_path: Path) -> None:
     log = Log(tmp_path / "log", make_trades(100, seed=8)).write(8)
     (manifest,) = seal_splits(log, tmp_path, [make_ticks(log, 8, 2)])
@@ -239,10 +255,12 @@ def read_events(folder: Path, manifest: SplitManifest) -> list[tuple[bytes | Non
     return found
 
 
-def test_runs_in_milliseconds_and_in_microseconds_are_merged(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("unit", "is_guarded"), [("ms", False), ("ms", True), ("us", True)])
+def test_runs_in_milliseconds_or_with_a_guard_are_merged_with_new_ones(tmp_path: Path, unit, is_guarded) -> None:
     log = Log(tmp_path / "log", make_trades(900, seed=5)).write(5)
     ticks = make_ticks(log, 5, 6)
-    old = seal_splits(log, tmp_path / "old", [ticks[:3], ticks[3:]], use_microseconds=False)
+    with writing_old_runs(unit=unit, is_guarded=is_guarded):
+        old = seal_splits(log, tmp_path / "old", [ticks[:3]])
     new = seal_splits(log, tmp_path / "new", [ticks[:3], ticks[3:]])
     (whole,) = seal_splits(log, tmp_path / "whole", [ticks])
     job = make_merge_job(tmp_path / "new", [old[0], new[1]])

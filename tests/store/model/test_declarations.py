@@ -8,7 +8,7 @@ from store.model.blocks import Column
 from store.model.declarations import implied_path
 from store.model.field_paths import FieldPath, RecordPart
 from store.model.fields import AttributeType, Field, TimeUnit
-from store.model.schema import Schema, alter_schema, has_extended_syntax
+from store.model.schema import Schema, alter_schema
 
 STRING, TIMESTAMP = AttributeType.STRING, AttributeType.TIMESTAMP
 OWN = FieldPath(("a",))
@@ -56,13 +56,6 @@ def test_an_invalid_declaration_is_rejected(text, fact):
     assert fact in str(raised.value)
 
 
-def test_only_new_syntax_needs_the_new_format():
-    old = {"a.b": " string ", "_key": "long", "t": "timestamp as u", "c": "double=t*2", "d": "long from d"}
-    assert not has_extended_syntax(Schema.of(old).schema_text())
-    for text in ("json", "long lenient", "timestamp(ms)", "long from c", 'long from "a.b"'):
-        assert has_extended_syntax(Schema.of({"a.b": text}).schema_text())
-
-
 def test_json_cannot_be_indexed_aggregated_or_computed_from():
     for arguments in (({"j": "json"}, ["j"]), ({"j": "json"}, (), ["j"]), ({"j": "json", "c": "double = j"},)):
         with pytest.raises(InvalidSchemaError, match="json"):
@@ -95,7 +88,7 @@ def test_a_simplified_schema_has_the_same_columns_in_the_earlier_syntax():
     schema = Schema.of(dict(zip(names, simplified, strict=True)))
     assert [*schema.simplified().values()] == [*simplified.values()]
     parsed = Schema.of(schema.simplified(), ["a0", "a3"], ["a4"])
-    assert (has_extended_syntax(parsed.schema_text()), [*parsed.attributes]) == (False, [*schema.attributes])
+    assert (parsed.declared(), [*parsed.attributes]) == (parsed.simplified(), [*schema.attributes])
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from store.model.blocks import Block, Column
 from store.model.computed_columns import Formula
 from store.model.queries import Condition
 from store.model.schema import Schema
-from store.model.where_parser import has_extended_syntax, parse_where
+from store.model.where_parser import parse_where
 from store.runs.predicate_pushdown import Conditions
 
 EVENT = {"a": 5, "b": 2, "not": 3, "null": 4, "case": 6, "a.1": 7}
@@ -24,7 +24,6 @@ REJECTED = "rejected"
 
 def read_filter(text):
     (condition,) = parse_where(text)
-    assert not has_extended_syntax(text)
     return condition
 
 
@@ -73,11 +72,6 @@ def test_each_use_keeps_its_released_reading(text, in_filter, in_formula, in_ste
                 read(text)
         else:
             assert read(text) == expected
-
-
-@pytest.mark.parametrize("text", ["a is null", "not is not null", "a not between 1 and 2", "not not a = 1"])
-def test_syntax_that_earlier_releases_reject_is_detected(text):
-    assert has_extended_syntax(text)
 
 
 @pytest.mark.parametrize("text", ["_text is null", "_text = 'a' and _text = 'b'", "not _text = 'a'"])

@@ -53,8 +53,6 @@ def test_any_key_can_be_an_attribute_and_gets_a_valid_column_name() -> None:
     assert {column: schema.key_of(column) for column in schema.attributes} == dict(
         zip(schema.attributes, declared, strict=True)
     )
-    assert not schema.is_plain
-    assert Schema.of({"a.b-c_1": "long"}).is_plain
 
 
 names = st.text('aAbB_ "\\é€', min_size=1, max_size=4)

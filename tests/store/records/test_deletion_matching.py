@@ -20,6 +20,7 @@ from store.runs.manifest import RunKind
 from store.runs.reader import RunFile
 from tests.store.history import Trade, raw_batch
 from tests.store.packs.test_reader import write_pack
+from tests.support.old_runs import writing_old_runs
 from tests.support.run_files import write_run
 from tests.support.tiers import sampled
 
@@ -64,9 +65,10 @@ def test_every_reader_selects_the_records_of_the_model(tmp_path, monkeypatch, se
     events = [Trade(one.timestamp_ms, 0, one.offset, one.key, one.value, (), *[None] * 5) for one in records]
     rows = raw_batch(sorted(events, key=lambda event: event.sort_key))
     runs = []
-    for use_microseconds in (False, True):
-        path = tmp_path / f"{use_microseconds}.parquet"
-        runs.append(RunFile(path, write_run(path, RunKind.MAIN, None, [rows], use_microseconds=use_microseconds)))
+    for unit in ("ms", "us"):
+        path = tmp_path / f"{unit}.parquet"
+        with writing_old_runs(unit=unit):
+            runs.append(RunFile(path, write_run(path, RunKind.MAIN, None, [rows])))
 
     for _ in range(10):
         drawn = draw_erasures(rng, times)

@@ -37,6 +37,7 @@ from tests.store.jobs.test_run_merge_job import make_merge_job, seal_splits, spl
 from tests.store.jobs.test_seal_job import Log, make_ticks
 from tests.support.event_tables import events_table
 from tests.support.last_release import export_last_release
+from tests.support.old_runs import to_format_8, writing_old_runs
 from tests.support.row_group_copies import record_copies
 from tests.support.tiers import sampled
 
@@ -46,7 +47,6 @@ INDEXES = ["symbol", "qty", "_key"]
 CHANGES = {"wrong": "long from symbol", "total": "double = price * qty", "exact": "timestamp(us) from at"}
 SCHEMA = alter_schema(TRADES, CHANGES).indexed_by(INDEXES)
 FIELD_IDS = select_ids(FieldIds.create(SCHEMA.declared()), SCHEMA.declared())
-GUARDED_IDS = select_ids(FieldIds.create(SCHEMA.declared(), has_runs=True), SCHEMA.declared())
 ERASED = {partition: [Erasure.of(b"k3", b"s" * 16, 10_000)] for partition in range(3)}
 
 
@@ -159,13 +159,8 @@ def check_equivalence(job: RunMergeJob, copied: SplitManifest, rewritten: SplitM
 @pytest.mark.parametrize("seed", sampled(range(24), quick_count=1))
 def test_a_copy_equals_a_rewrite_for_every_reader(tmp_path, seed):
     job = seal_history(
-        tmp_path,
-        seed,
-        field_ids=[FIELD_IDS, GUARDED_IDS, []][seed % 3],
-        use_microseconds=seed % 4 != 1,
-        series=[["symbol", "_key"], []][seed % 2],
+        tmp_path, seed, field_ids=[FIELD_IDS, FIELD_IDS, []][seed % 3], series=[["symbol", "_key"], []][seed % 2]
     )
-    job = replace(job, use_ledger_pages=seed % 5 != 1)
     rewritten = merge_by_rewriting(job)
     assert len(rewritten.runs) == 2
     assert rewritten.runs[0].mistyped["wrong"].count > 300
@@ -240,9 +235,7 @@ def test_runs_without_a_schema_are_copied(tmp_path):
         {"indexes": [*INDEXES, "price"]},
         {"indexes": INDEXES[:1]},
         {"field_ids": []},
-        {"field_ids": GUARDED_IDS},
         {"field_ids": [field_id + 100 for field_id in FIELD_IDS]},
-        {"use_microseconds": False},
     ],
     ids=lambda changes: next(iter(changes)),
 )
@@ -251,14 +244,13 @@ def test_a_job_that_changes_the_columns_encodes_the_rows_again(job, changes):
     assert merge(job, is_copied=False).row_count == job.inputs[0].row_count
 
 
-@pytest.mark.parametrize("difference", ["unit", "ids", "indexes", "format 8", "missing schema"])
+@pytest.mark.parametrize("difference", ["unit", "guard", "ids", "indexes", "format 8", "missing schema"])
 def test_one_input_that_differs_prevents_the_copy(job, difference):
-    changes = {"unit": {"use_microseconds": False}, "ids": {"field_ids": []}, "indexes": {"indexes": []}}
-    first = run_merge_job.run(
-        replace(job, inputs=job.inputs[:1], folders=job.folders[:1], **changes.get(difference, {}))
-    )
+    changes = {"ids": {"field_ids": []}, "indexes": {"indexes": []}}.get(difference, {})
+    with writing_old_runs(unit="ms" if difference == "unit" else "us", is_guarded=difference == "guard"):
+        first = run_merge_job.run(replace(job, inputs=job.inputs[:1], folders=job.folders[:1], **changes))
     if difference == "format 8":
-        first = first.without_other_faults()
+        first = to_format_8(first)
     if difference == "missing schema":
         first = replace(first, missing_schemas=[7])
     job = continue_with(job, first)
@@ -373,7 +365,9 @@ from store.query.arrow_results import EventsStream
 from store.query.planner import ScanPlan
 from store.runs.reader import open_split
 
-job = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=run_merge_job.RunMergeJob)
+fields = msgspec.msgpack.decode(sys.stdin.buffer.read())
+types = {field.name: field.type for field in msgspec.structs.fields(run_merge_job.RunMergeJob)}
+job = run_merge_job.RunMergeJob(**{name: msgspec.convert(value, types[name]) for name, value in fields.items()})
 (manifest,) = job.inputs
 main = open_split(Path(job.folder), manifest).main
 main.check()
@@ -391,7 +385,10 @@ def test_the_last_release_checks_queries_and_rewrites_a_copy(job):
     source = export_last_release()
     environment = {**os.environ, "PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
     command = [sys.executable, "-P", "-c", RELEASE_PROGRAM]
-    output = subprocess.check_output(command, input=continue_with(job, copied).pack(), env=environment)
+    # The fields go by name, because jobs are arrays whose layout differs between releases.
+    fields = msgspec.structs.asdict(continue_with(job, copied))
+    del fields["format"]
+    output = subprocess.check_output(command, input=msgspec.msgpack.encode(fields), env=environment)
     module, values, rewritten = msgspec.msgpack.decode(output, type=tuple[str, list[list[bytes]], SplitManifest])
 
     assert Path(module).is_relative_to(source)

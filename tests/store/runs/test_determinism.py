@@ -22,6 +22,7 @@ from store.records.batches import Producer, encode_batch
 from store.runs import external_sort as chunks
 from store.runs import writer as run_writer
 from store.runs.manifest import TickValue, TotalsValue
+from tests.support.old_runs import writing_old_runs
 
 pytestmark = pytest.mark.usefixtures("twin")
 
@@ -133,8 +134,9 @@ def small_limits(monkeypatch) -> None:
 @pytest.mark.skipif(pa.__version__ != ARROW, reason=f"the digests are of what Arrow {ARROW} writes")
 @pytest.mark.parametrize("name", STREAMS)
 def test_run_files_match_their_pinned_digests(tmp_path, small_limits, name):
-    """These files have data format 6, which a cluster writes until its last node is upgraded."""
-    manifest = run(msgspec.structs.replace(make_job(tmp_path, *STREAMS[name]), use_microseconds=False))
+    """The digests are those of the files that data format 6 wrote, whose timestamps are in milliseconds."""
+    with writing_old_runs(unit="ms"):
+        manifest = run(make_job(tmp_path, *STREAMS[name]))
     assert [one.sha256[:16] for one in manifest.runs] == SHA256[name]
 
 

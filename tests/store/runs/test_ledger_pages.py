@@ -2,6 +2,7 @@
 
 from io import BytesIO
 from pathlib import Path
+from unittest.mock import patch
 
 import duckdb
 import msgspec
@@ -11,10 +12,11 @@ from hypothesis import strategies as st
 
 from store.errors import DamagedRunError
 from store.index.tick_emission import Ledger, ViewKind
+from store.jobs import run_merge_job
 from store.jobs.run_merge_job import run
 from store.runs import ledger_pages
 from store.runs.columns import DecodedCache, RunColumns
-from store.runs.format import measure_footer
+from store.runs.format import LEDGER_KEY, measure_footer
 from store.runs.ledger_pages import LedgerPages, PageFilter, to_matrix, write_pages
 from store.runs.reader import open_split
 from tests.store.history import make_trades
@@ -61,7 +63,13 @@ def merge(tmp_path, monkeypatch):
 
 
 def test_pages_move_no_column_or_bloom_filter_and_duckdb_skips_them(merge):
-    paged, plain = merge().path, merge(main_name="main-8.parquet", use_ledger_pages=False).path
+    def merge_into_footer(mains, pages):
+        pages.touch()
+        return {LEDGER_KEY: Ledger.concat([main.ledger() for main in mains]).pack()}
+
+    paged = merge().path
+    with patch.object(run_merge_job, "_merge_ledgers", merge_into_footer):
+        plain = merge(main_name="main-8.parquet").path
     content = plain.read_bytes()
     assert paged.read_bytes().startswith(content[: -measure_footer(content)])
     with duckdb.connect() as database:

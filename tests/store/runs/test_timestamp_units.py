@@ -20,6 +20,7 @@ from store.runs.predicate_pushdown import Condition, Conditions
 from store.runs.reader import RunFile
 from store.runs.timestamp_units import microsecond_columns
 from tests.store.history import SCHEMA, column_values, in_order, keep_row_groups, make_trades, raw_batch
+from tests.support.old_runs import writing_old_runs
 from tests.support.run_files import write_run
 
 EVENTS = in_order(make_trades(900, seed=3))
@@ -31,9 +32,10 @@ def small_row_groups(monkeypatch):
     monkeypatch.setattr(run_writer, "ROW_GROUP_EVENTS", 300)
 
 
-def make_run(path, events=EVENTS, *, use_microseconds=True):
+def make_run(path, events=EVENTS, *, unit="us", is_guarded=False):
     schema = SCHEMA.indexed_by(["at"])
-    return RunFile(path, write_run(path, RunKind.MAIN, schema, [raw_batch(events)], use_microseconds=use_microseconds))
+    with writing_old_runs(unit=unit, is_guarded=is_guarded):
+        return RunFile(path, write_run(path, RunKind.MAIN, schema, [raw_batch(events)]))
 
 
 def test_the_file_has_microseconds_with_statistics_for_other_engines(tmp_path):
@@ -46,7 +48,7 @@ def test_the_file_has_microseconds_with_statistics_for_other_engines(tmp_path):
 
 @pytest.mark.usefixtures("twin")
 def test_both_units_give_the_same_results(tmp_path):
-    old, new = make_run(tmp_path / "old.parquet", use_microseconds=False), make_run(tmp_path / "new.parquet")
+    old, new = make_run(tmp_path / "old.parquet", unit="ms"), make_run(tmp_path / "new.parquet")
     assert not microsecond_columns(pq.read_metadata(old.path))
     new.check()
     assert [*new.raw_groups()] == [*old.raw_groups()]
@@ -66,9 +68,20 @@ def test_both_units_give_the_same_results(tmp_path):
             assert found == [(2 * count, first_ms)]
 
 
-@pytest.mark.parametrize("use_microseconds", [False, True])
-def test_an_index_on_a_timestamp_finds_its_row_group(tmp_path, use_microseconds):
-    run = make_run(tmp_path / "main.parquet", use_microseconds=use_microseconds)
+@pytest.mark.parametrize("unit", ["ms", "us"])
+def test_a_guarded_run_reads_like_any_other(tmp_path, unit):
+    guarded = make_run(tmp_path / "guarded.parquet", unit=unit, is_guarded=True)
+    plain = make_run(tmp_path / "plain.parquet")
+    assert pq.read_schema(guarded.path).field("_ts").metadata == {b"timesplit.fixed_unit": b"false"}
+    guarded.check()
+    assert [*guarded.raw_groups()] == [*plain.raw_groups()]
+    span = TimeRange(first_ms=EVENTS[100].timestamp_ms, end_ms=EVENTS[750].timestamp_ms)
+    assert guarded.summary(span, ["at", "qty"]) == plain.summary(span, ["at", "qty"])
+
+
+@pytest.mark.parametrize("unit", ["ms", "us"])
+def test_an_index_on_a_timestamp_finds_its_row_group(tmp_path, unit):
+    run = make_run(tmp_path / "main.parquet", unit=unit)
     for row in (5, 450, 890):
         expected = next(one.at for one in EVENTS[row:] if one.at is not None)
         assert row // 300 in keep_row_groups(run, Conditions([Condition("at", "=", expected)], SCHEMA))
@@ -89,7 +102,7 @@ def test_a_timestamp_that_overflows_as_microseconds_is_kept_exactly(tmp_path, ch
     rows = pa.concat_tables(run.raw_groups())
     assert rows["_ts"].cast(pa.int64()).to_pylist() == [one.timestamp_ms for one in events]
     assert rows["at"].cast(pa.int64()).to_pylist() == [one.at for one in events]
-    assert run.path.read_bytes() == make_run(tmp_path / "old.parquet", events, use_microseconds=False).path.read_bytes()
+    assert run.path.read_bytes() == make_run(tmp_path / "old.parquet", events, unit="ms").path.read_bytes()
     assert sorted(path.name for path in tmp_path.iterdir()) == ["main.parquet", "old.parquet"]
 
 

@@ -25,6 +25,7 @@ from tests.support.disk_bytes import files_with
 from tests.support.fake_clock import FakeClock
 from tests.support.file_collection import collect_files
 from tests.support.iceberg_runs import EVENTS, NAME, Runs, export_as_format_6
+from tests.support.old_runs import writing_old_runs
 from tests.support.range_deletions import delete_range
 from tests.timesplit.iceberg.test_tables import catalog, matches_runs, on_both_catalogs, server
 from timesplit.iceberg import data_files, snapshots
@@ -321,7 +322,7 @@ def test_a_copy_does_not_survive_an_erasure_that_ends_while_it_is_written(catalo
     assert not find_paths(runs.exports, "*/*")
 
 
-async def test_an_erasure_and_a_deletion_reach_the_files_of_exports(catalog, tmp_path, monkeypatch):
+async def test_an_erasure_and_a_deletion_reach_the_files_of_exports(catalog, tmp_path):
     data, story = tmp_path / "data", Workload(17)
     data.mkdir()
     async with packing_node(data, FakeClock()) as node:
@@ -340,8 +341,7 @@ async def test_an_erasure_and_a_deletion_reach_the_files_of_exports(catalog, tmp
         export_now()
         untouched = find_paths(exports, "*/*")
         # One run in milliseconds, which is copied, and one that is linked.
-        with monkeypatch.context() as patch:
-            patch.setattr(node.node.shard_access, "may_use", lambda number: number < 7)
+        with writing_old_runs(unit="ms"):
             gone = await write_person(node, topic, story)
             await node.seal(topic)
         await story.append(node, topic, 10)

@@ -1,6 +1,5 @@
-"""This release continues the tables of a release of format 7, whose exporter writes either a right table or none."""
+"""This release continues the tables of a release of format 7."""
 
-import json
 import os
 import subprocess
 import sys
@@ -8,49 +7,18 @@ from contextlib import ExitStack
 
 import httpx
 import msgspec
-import pyarrow.parquet as pq
 import pytest
 
 from sharding.api.iceberg import FileRequest, TableResult
 from store.jobs.base import read_frame, write_frames
-from store.model.field_ids import GUARD, FieldIds
-from store.model.schema import alter_schema
-from store.runs.timestamp_units import microsecond_columns
 from tests.sharding.iceberg.test_field_ids import count_files_without_ids
 from tests.sharding.iceberg.test_schema_changes import SCHEMA, alter, read_columns
-from tests.store.history import SCHEMA as TRADES
 from tests.support import iceberg_nodes
-from tests.support.iceberg_runs import EVENTS, NAME, Runs
 from tests.support.last_release import FORMAT_7_RELEASE, ROOT, export_last_release, use_source
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 from timesplit.assembly.table_builder import JobEnd
 from timesplit.iceberg.catalogs import open_catalog
-
-from .test_tables import matches_runs
-
-EXPORT = """
-import json, sys
-from pathlib import Path
-from timesplit.iceberg.catalogs import open_catalog
-from timesplit.iceberg.errors import IcebergError
-from timesplit.iceberg.tables import ExportSource, export
-
-for name, (topic_id, exports, *runs) in json.loads(sys.argv[2]).items():
-    source = ExportSource(topic=name, topic_id=topic_id, runs=[*map(Path, runs)], exports=Path(exports))
-    try:
-        export(open_catalog(sys.argv[1], None), ("timesplit", name), source)
-        print("exported")
-    except IcebergError as error:
-        print(error)
-"""
-
-
-def export_released(start_released, folder, topics):
-    """Export each topic to the table of its name, and return the outcomes."""
-    sources = json.dumps({name: [one.id, one.exports, *one.current] for name, one in topics.items()}, default=str)
-    with start_released("-c", EXPORT, folder / "tables", sources) as process:
-        return process.communicate(timeout=60)[0].decode().splitlines()
 
 
 @pytest.fixture(scope="module")
@@ -79,7 +47,7 @@ async def test_an_automatic_table_keeps_its_ids_and_rows(tmp_path, monkeypatch, 
                     return msgspec.msgpack.decode(message.outcome.result, type=TableResult)
                 frame = send(message)
 
-    async with iceberg_nodes.iceberg_nodes(tmp_path, data_format=7) as nodes:
+    async with iceberg_nodes.iceberg_nodes(tmp_path, has_field_ids=False) as nodes:
         await nodes.create_stream(schema=SCHEMA)
         await nodes.add_splits()
         await alter(nodes, {"x": None, "word": "as label", "flag": "boolean"})
@@ -88,7 +56,7 @@ async def test_an_automatic_table_keeps_its_ids_and_rows(tmp_path, monkeypatch, 
             patch.setattr(iceberg_nodes, "run_job", run_released_job)
             before = await nodes.update()
         assert "last_mapped" not in before.properties["timesplit.column-history"], "the release did not write it"
-        await nodes.upgrade()
+        nodes.upgrade()
         await nodes.add_splits()  # The table has not supplied its ids yet.
         await nodes.update()
         await nodes.add_splits()
@@ -102,56 +70,21 @@ async def test_an_automatic_table_keeps_its_ids_and_rows(tmp_path, monkeypatch, 
         assert read_columns(nodes, table.scan(), {"label": "word"}) == ["n", "label", "flag"]
 
 
-def test_an_export_replaces_the_files_that_the_release_added_with_other_ids(tmp_path, start_released):
-    catalog, runs = open_catalog(str(tmp_path / "tables"), None), Runs(tmp_path)
-    # A recovery that loses all history also forgets that the topic has had another schema.
-    runs.add(alter_schema(TRADES, {"qty": None}), has_ids=False)
-    runs.field_ids = FieldIds.create((schema := alter_schema(TRADES, {"symbol": None})).declared())
-    expected = pq.read_table(runs.add(schema), columns=["_offset", "_headers", "qty"])
-    assert export_released(start_released, tmp_path, {"trades": runs}) == ["exported"]
-    result = runs.export(catalog)
-    assert (result.added, result.removed, "older release" in result.warnings[0]) == (1, 1, True)
-    found = catalog.load_table(NAME).scan(row_filter=f'"_offset" >= {EVENTS}').to_arrow()
-    assert found.select(expected.column_names).to_pylist() == expected.to_pylist()
-    assert not runs.export(catalog).warnings
-
-
-@pytest.mark.evidence
-def test_the_released_exporter_writes_a_right_table_or_none(tmp_path, start_released):
-    catalog = open_catalog(str(tmp_path / "tables"), None)
-    topics = {name: Runs(tmp_path) for name in ("unchanged", "renamed", "added", "rewritten", "milliseconds")}
-    topics["rewritten"].field_ids = FieldIds.create(TRADES.declared(), has_runs=True)
-    for name, runs in topics.items():
-        runs.add(has_ids=name != "rewritten")
-    renamed = alter_schema(TRADES, {"qty": "as size"})
-    topics["unchanged"].add()
-    topics["renamed"].add(renamed)
-    topics["added"].add(alter_schema(TRADES, {"extra": "long"}))
-    topics["rewritten"].add()
-    assert not microsecond_columns(pq.read_metadata(topics["milliseconds"].add(renamed, after_ms=1 << 60)))
-    exported, *errors = export_released(start_released, tmp_path, topics)
-    assert (exported, [one.startswith("Column _ts has type") for one in errors]) == ("exported", [True] * 4)
-    assert catalog.list_tables("timesplit") == [("timesplit", "unchanged")]
-    table = catalog.load_table("timesplit.unchanged")
-    assert (count_files_without_ids(table), matches_runs(table, topics["unchanged"])) == (0, True)
-    assert topics["milliseconds"].export(catalog).rows == 2 * EVENTS
-
-
 async def test_an_upgraded_topic_gets_no_ids_until_they_are_requested(tmp_path):
-    async with iceberg_nodes.iceberg_nodes(tmp_path, data_format=7) as nodes:
+    async with iceberg_nodes.iceberg_nodes(tmp_path, has_field_ids=False) as nodes:
         await nodes.create_stream(schema=SCHEMA, iceberg_enable="false")
         await nodes.add_splits()
-        await nodes.upgrade()
+        nodes.upgrade()
         await alter(nodes, {"flag": "boolean"})
         await nodes.add_splits()
         assert not any(one.field_ids for one in nodes.history(1, "s").published)
         assert (await nodes.stream(1, "s").add_field_ids()).error is None
-        await nodes.until(lambda: all(GUARD in one.field_ids for one in nodes.history(1, "s").published), limit_s=20)
+        await nodes.until(lambda: all(one.field_ids for one in nodes.history(1, "s").published), limit_s=20)
 
 
 @pytest.mark.evidence
 @pytest.mark.timeout(600)
-def test_the_released_command_continues_its_table_on_an_upgraded_node_until_the_rewrite(tmp_path):
+def test_an_exported_table_is_continued_after_the_upgrade_and_after_the_rewrite(tmp_path):
     released = export_last_release(FORMAT_7_RELEASE)
     node, catalog = NodeProcess(tmp_path / "data"), open_catalog(str(tmp_path / "tables"), None)
     events = []
@@ -185,8 +118,6 @@ def test_the_released_command_continues_its_table_on_an_upgraded_node_until_the_
         node.stop()
         use_source(node, ROOT)
         node.start()
-        assert add_and_export(released) == (0, "", events)
+        assert add_and_export(ROOT)[::2] == (0, events)
         assert run(ROOT, "splits", "t", "--rewrite").returncode == 0
-        status, error, rows = add_and_export(released)
-        assert (status, "Column _ts has type" in error, rows) == (1, True, events[:-1])
         assert add_and_export(ROOT)[::2] == (0, events)

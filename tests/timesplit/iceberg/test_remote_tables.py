@@ -12,6 +12,7 @@ from sharding.errors import RemoteStorageError
 from sharding.remote.storage import RemoteSettings
 from store.errors import JobError
 from tests.support.iceberg_nodes import iceberg_nodes, list_data_files, list_operations, read_rows
+from tests.support.old_runs import writing_old_runs
 from tests.support.s3_servers import REGION
 from tests.support.services import paused_service
 from timesplit.assembly import table_builder
@@ -44,7 +45,7 @@ def open_nodes(folder, bucket):
 
 async def evict_history(nodes, **configs):
     await nodes.create_stream(local_retention_ms="0", **configs)
-    with patch.object(nodes.node(1).shard_access, "may_use", lambda number: number < 7):
+    with writing_old_runs(unit="ms"):
         await nodes.add_splits()
     await nodes.add_splits(2, has_late=True)
     await nodes.until(lambda: nodes.records.get_topic(nodes.topic_id).splits[1].is_evicted, what="the eviction")
@@ -105,7 +106,7 @@ async def test_an_export_has_all_history_and_exchanges_links_for_objects(
 
 
 async def test_an_export_warns_about_runs_without_field_ids(tmp_path, capsys):
-    async with iceberg_nodes(tmp_path, data_format=7, has_listeners=True) as nodes:
+    async with iceberg_nodes(tmp_path, has_field_ids=False, has_listeners=True) as nodes:
         await nodes.create_stream(remote_storage_enable="false", iceberg_enable="false")
         await nodes.add_splits(is_uploaded=False)
         (tmp_path / "node1" / "node.json").touch()

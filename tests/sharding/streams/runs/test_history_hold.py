@@ -7,7 +7,6 @@ import pytest
 
 from sharding.api.topics import NewTopic
 from sharding.cluster.catalog import TopicRecord
-from sharding.errors import InvalidConfigError
 from sharding.topics.history_limits import HOLD_MS, compute_history_limits
 from store.model.queries import AggregateQuery
 from store.model.schema import Schema
@@ -164,20 +163,6 @@ async def test_the_historys_own_limit_decides_at_once(tmp_path, limit_ms, count)
         assert await expire_and_count(node) == count
 
 
-async def test_an_older_format_rejects_the_change_until_it_decides_about_the_history(tmp_path, monkeypatch):
-    async with time_node(tmp_path, FakeClock()) as node:
-        await create_old_history(node)
-        changes = {"retention.ms": str(30 * DAY_MS)}
-        monkeypatch.setattr("sharding.cluster.format_version.find_common_format", lambda *_: 8)
-        with pytest.raises(InvalidConfigError, match=f"{AGE}=-1"):
-            await node.node.topic_admin.set_topic_configs("t", changes)
-        await node.node.topic_admin.set_topic_configs("t", changes | {AGE: "-1"})
-        assert await expire_and_count(node) == 6
-        await node.create("empty", retention_ms="5", history_retention_ms="-1")
-        await node.node.topic_admin.set_topic_configs("empty", {AGE: None})
-        assert not any(one.history_hold for one in node.node.catalog.topics.values())
-
-
 @pytest.mark.parametrize(("own", "lowered", "count"), [(AGE, "retention.ms", 6), (SIZE, "retention.bytes", 4)])
 async def test_a_lower_retention_does_not_hurry_the_reset_of_the_historys_own_limit(tmp_path, own, lowered, count):
     async with time_node(tmp_path, FakeClock()) as node:
@@ -188,21 +173,6 @@ async def test_a_lower_retention_does_not_hurry_the_reset_of_the_historys_own_li
         assert await expire_and_count(node) == 6
         advance(node, HOLD_MS)
         assert await expire_and_count(node) == 2
-
-
-async def test_data_format_9_rejects_only_the_changes_that_it_cannot_delay(tmp_path, monkeypatch):
-    monkeypatch.setattr("sharding.cluster.format_version.find_common_format", lambda *_: 9)
-    async with time_node(tmp_path, FakeClock()) as node:
-        await create_old_history(node)
-        admin = node.node.topic_admin
-        assert node.node.catalog.format == 9
-        await admin.set_topic_configs("t", {AGE: "-1"})
-        with pytest.raises(InvalidConfigError, match=f"{AGE}=-1"):
-            await admin.set_topic_configs("t", {AGE: None, "retention.ms": "1"})
-        (deletion,) = await admin.set_topic_configs("t", {AGE: None, "retention.ms": str(30 * DAY_MS)})
-        assert deletion.due_ms == node.clock.now_ms() + HOLD_MS
-        await admin.set_topic_configs("t", {"retention.ms": "1"})
-        assert await expire_and_count(node) == 6
 
 
 async def test_every_node_reports_the_hold_and_a_new_leader_keeps_to_it(tmp_path, caplog):

@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from sharding.api.data_formats import LEDGER_PAGES_MIN_FORMAT, MICROSECONDS_MIN_FORMAT
 from sharding.api.topics import Topic
 from sharding.cluster.view_names import view_name
 from sharding.errors import UnknownTopicIdError
@@ -40,6 +39,7 @@ from tests.store.runs.test_ledger_pages import limit_pages
 from tests.support.environments import merge_runs_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.live_files import list_files
+from tests.support.old_runs import writing_old_runs
 from tests.support.tiers import sampled
 from tests.support.time_node import TimeNode, time_node
 
@@ -282,9 +282,7 @@ async def check_remaining(node: TimeNode, topic: Topic, workload: Workload, know
         known[asked].update(rows)
 
 
-async def test_runs_keep_milliseconds_until_all_nodes_can_read_microseconds(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_history_with_runs_in_milliseconds_and_in_microseconds_is_read(tmp_path: Path) -> None:
     def units() -> set[bool]:
         folder = tmp_path / "topics" / str(topic.topic_id)
         return {bool(microsecond_columns(pq.read_metadata(folder / name))) for name in published_files(node)}
@@ -292,11 +290,8 @@ async def test_runs_keep_milliseconds_until_all_nodes_can_read_microseconds(
     workload = Workload(11)
     async with time_node(tmp_path, FakeClock()) as node:
         topic = await node.create(**CONFIGS)
-        with monkeypatch.context() as patch:
-            patch.setattr(node.node.shard_access, "may_use", lambda number: number < MICROSECONDS_MIN_FORMAT)
-            await append_and_seal(node, topic, workload, 9)
-            await node.merge_runs()
-        assert node.node.streams.get("t").splits()[0].number == 7
+        with writing_old_runs(unit="ms"):
+            await append_and_seal(node, topic, workload, 2)
         assert units() == {False}
         await append_and_seal(node, topic, workload, 1)
         assert units() == {False, True}
@@ -306,7 +301,7 @@ async def test_runs_keep_milliseconds_until_all_nodes_can_read_microseconds(
 
 
 @pytest.mark.system
-async def test_many_ticks_are_merged_into_pages_once_all_nodes_can_read_them(tmp_path, monkeypatch):
+async def test_the_ledgers_in_footers_are_merged_into_pages_that_read_the_same(tmp_path, monkeypatch):
     async def search_views():
         found = []
         for kind, index in [*KINDS, (ViewKind.TICKS, 0)]:
@@ -322,13 +317,7 @@ async def test_many_ticks_are_merged_into_pages_once_all_nodes_can_read_them(tmp
     async with time_node(tmp_path, FakeClock()) as node:
         topic = await node.create(**CONFIGS)
         history = node.services.topics.by_id[topic.topic_id.bytes].history
-        with monkeypatch.context() as patch:
-            patch.setattr(node.node.shard_access, "may_use", lambda number: number < LEDGER_PAGES_MIN_FORMAT)
-            await append_and_seal(node, topic, workload, 9)
-            await node.merge_runs()
-            monkeypatch.setattr(run_merges, "UNPAGED_TICKS_MAX", 4)
-            await append_and_seal(node, topic, workload, 7)
-            await node.merge_runs()
+        await append_and_seal(node, topic, workload, 9)
         assert (len(history.splits), has_footer_ledger()) == (9, True)
         await node.settle(topic)
         before = await check_views(node, topic, workload), await search_views()

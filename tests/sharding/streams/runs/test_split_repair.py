@@ -4,6 +4,7 @@ import shutil
 from dataclasses import replace
 from unittest.mock import patch
 
+import anyio
 import pyarrow.parquet as pq
 import pytest
 
@@ -289,7 +290,8 @@ async def test_the_only_holder_of_a_split_is_replaced_after_its_death(tmp_path, 
 async def test_a_standalone_node_repairs_a_deleted_file_at_startup_also_for_a_split_from_before_the_upgrade(tmp_path):
     clock = FakeClock()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(tick_copies, "SPLIT_REPAIR_MIN_FORMAT", 99)
+        # Before data format 8, nodes kept no copies of ticks.
+        patch.setattr(tick_copies.TickCopies, "run", lambda _: anyio.sleep_forever())
         async with time_node(tmp_path, clock) as node:
             topic = await node.create()
             await node.append(topic, 0, [3, 1, 2])

@@ -1,10 +1,11 @@
 """Shards forget the write splits of published runs, and keep what retention, views and producers need."""
 
+import anyio
 import pytest
 from msgspec.structs import replace
 
 from sharding.api.topics import NewTopic
-from sharding.cluster.format_version import FormatVersion
+from sharding.streams.runs.write_split_cleanup import WriteSplitCleaner
 from tests.sharding.streams.runs.test_expiry import append_and_seal
 from tests.sharding.streams.test_streams import CONFIGS, Workload, check_views
 from tests.support.fake_clock import FakeClock
@@ -33,7 +34,7 @@ async def test_an_idle_stream_of_format_7_shrinks_after_the_upgrade_and_reads_th
         return sum(len(shard.state.snapshot()) for number, shard in node.node.shards.items() if number)
 
     with monkeypatch.context() as patch:
-        patch.setattr(FormatVersion, "may_use", lambda _, number: number <= 7)
+        patch.setattr(WriteSplitCleaner, "run", lambda _: anyio.sleep_forever())
         async with time_node(tmp_path, clock) as node:
             topic = await node.create(**CONFIGS)
             for _ in range(6):
