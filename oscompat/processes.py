@@ -11,7 +11,7 @@ PR_SET_PDEATHSIG: Final = 1
 PR_GET_DUMPABLE: Final = 3
 POLL_INTERVAL_S: Final = 0.05
 LAUNCHER_VARIABLE: Final = "WORKER_LAUNCHER_PID"
-"""Set by a parent whose starting thread outlives the worker. Nodes of earlier releases do not guarantee that."""
+"""Set by a parent whose starting thread outlives the worker, because Linux signals the worker when that thread ends."""
 
 
 def can_share_descriptors() -> bool:

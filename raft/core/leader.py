@@ -273,7 +273,7 @@ class LeaderRole:
             return False
         member.seen_ms = now_ms
         if response.is_rejected:
-            # Its round does not count, because a pysyncobj follower of release 0.4 may return one of an earlier term.
+            # Only an acceptance confirms a round of reads. That delays a read until the next response at most.
             self._on_rejected(member, response)
             return False
         self._on_round(member, response.round)

@@ -6,7 +6,7 @@ log while the other members continue.
 
 The tombstone also holds the member's *vote floor*: a log end that is at or past every entry that was committed with its
 help (see `CoreConfig.vote_floor`). The file is a JSON list of names, in which the floor is the item `floor/TERM/INDEX`.
-Releases before data format 7 take that item for a file that is already gone, and write no floor themselves.
+Releases before data format 7 wrote no floor.
 """
 
 import re

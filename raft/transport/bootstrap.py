@@ -49,10 +49,7 @@ class BootstrapRpcKind(IntEnum):
 
 
 class JoinRequest(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """A request to join a cluster. Peers reach the node at `peer_host` and `peer_port`; `host` labels its machine.
-
-    A release without racks ignores `rack`, and the node reports it again when it registers.
-    """
+    """A request to join a cluster. Peers reach the node at `peer_host` and `peer_port`; `host` labels its machine."""
 
     peer_host: str
     peer_port: int

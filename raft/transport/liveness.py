@@ -24,7 +24,7 @@ LED_GROUP = Struct(">HQ")
 DIGEST_BYTES = 16
 GROUPS_MAX = 4_096
 PAUSE_MARK = LED_GROUP.pack(0, 0)
-"""Precedes the groups if the sender is about to pause all its threads. Term 0 has no leader, so old nodes ignore it."""
+"""Precedes the groups if the sender is about to pause all its threads. Term 0 has no leader, so it is no real group."""
 DATAGRAM_BYTES_MAX = HEAD.size + GROUPS_MAX * LED_GROUP.size + DIGEST_BYTES
 
 assert DATAGRAM_BYTES_MAX < 65_507, "A liveness heartbeat must fit into one UDP datagram."

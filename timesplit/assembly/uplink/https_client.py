@@ -68,7 +68,7 @@ _logger = logging.getLogger("timesplit.sync")
 
 
 class NoPartsError(Exception):
-    """The cloud's release or data format is too old for a body in parts."""
+    """The cloud, or a proxy before it, has no endpoint for the parts of a body."""
 
 
 class HttpsClient:
