@@ -34,7 +34,7 @@ STARTS = """
     TransactionCoordinator.start *SyncService.start *ClockGuard.start
 """
 STOPS = """
-    SyncService.close IcebergService.close Node.hand_over TransactionCoordinator.close EndpointPublisher.close
+    SyncService.close IcebergService.close Node.hand_over TransactionCoordinator.close
     RemotePackService.close DiskBudget.close MemoryBudget.close Retention.close TransactionalIdExpiry.close
     IdleExpiry.close Eraser.close PeerRestrictions.close PartService.close TimeServices.close Scrubber.close
     Packer.close DiskCheck.close RemoteService.close ClockGuard.close GroupService.close PartitionService.close

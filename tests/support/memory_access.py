@@ -26,12 +26,9 @@ class MemoryLog:
         return result
 
 
-def memory_access(super_users: Collection[Principal] = (), *, has_begun: bool = True) -> AccessService:
-    async def begun(_number: int) -> bool:
-        return has_begun
-
+def memory_access(super_users: Collection[Principal] = ()) -> AccessService:
     async def barrier() -> None:
         """Return at once, because every command is already applied."""
 
     state = AccessState()
-    return AccessService(state, MemoryLog(state), super_users=super_users, wait_for_format=begun, barrier=barrier)
+    return AccessService(state, MemoryLog(state), super_users=super_users, barrier=barrier)

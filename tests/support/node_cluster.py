@@ -22,7 +22,7 @@ from unittest.mock import patch
 
 from raft.configuration import Peer
 from raft.errors import RaftError
-from raft.formats import CURRENT_RELEASE, Release
+from raft.formats import CURRENT_RELEASE
 from raft.host import HostDependencies
 from raft.interfaces import NodeId
 from raft.settings import RaftSettings
@@ -77,8 +77,6 @@ from timesplit.assembly.environment import Environment
 from timesplit.assembly.wiring import wire_node
 from timesplit.config.settings import Settings
 
-# A cluster of this release stays at data format 6, where all shards of a stream have the same replicas.
-FORMAT_6 = Release("format 6", CURRENT_RELEASE.lowest, 6)
 LOG = logging.getLogger("test")
 SETTINGS = RaftSettings(segment_bytes=64 * 1024)
 # For real time: all nodes share one loop on a possibly busy machine, and no thread sends their liveness heartbeats.
