@@ -1,30 +1,10 @@
-"""Queries over several topics before data format 7, and the retry after a damaged file."""
+"""The retry of a query after a damaged file."""
 
 import pytest
 
-from query.snapshots import make_redirect_error, retry_after_damage
+from query.snapshots import retry_after_damage
 from sharding.errors import NotReplicatedHereError
-from store.errors import DamagedRunError, InvalidQueryError
-
-MISSING = NotReplicatedHereError("topic 'b'", (3, 2))
-
-
-def test_a_node_with_all_topics_is_named() -> None:
-    found = make_redirect_error(MISSING, {"a": {1, 2}, "b": {2, 3}}, 1)
-    assert isinstance(found, NotReplicatedHereError)
-    assert found.node_ids == (2,)
-
-
-def test_without_such_a_node_the_statement_fails_until_the_upgrade_is_finished() -> None:
-    found = make_redirect_error(MISSING, {"a": {1}, "b": {3, 2}, "c": set()}, 1)
-    assert isinstance(found, InvalidQueryError)
-    assert "a, b, c" in str(found)
-    assert "data format 7" in str(found)
-
-
-def test_errors_for_a_single_topic_or_a_missing_file_are_unchanged() -> None:
-    assert make_redirect_error(MISSING, {"b": {2, 3}}, 1) is MISSING
-    assert make_redirect_error(MISSING, {"a": {1, 2}, "b": {1, 2}}, 1) is MISSING
+from store.errors import DamagedRunError
 
 
 @pytest.mark.parametrize(("cause", "attempt_count"), [(DamagedRunError("0.parquet"), 2), (None, 1)])

@@ -53,7 +53,7 @@ class RowCheck:
     sql: SqlService
     requester: Requester | None
     view: Topic
-    end_offset: int | None
+    end_offset: int
     query: StepQuery
     source: str
     tables: Mapping[str, SnapshotChange]
@@ -100,7 +100,7 @@ class RowCheck:
             if column.stored in schema.attributes:
                 names[column.name] = schema.key_of(column.stored)
 
-        limits = None if self.end_offset is None else OffsetLimits([(TIMESTAMP_MS_MAX, [self.end_offset])])
+        limits = OffsetLimits([(TIMESTAMP_MS_MAX, [self.end_offset])])
         overlays = {self.view.name: SelectedEvents(RangeSelection(ranges, limits))}
         # The order lets the store compute the statement without DuckDB.
         text = f"SELECT {', '.join(map(quote_name, names))} FROM {quote_name(self.view.name)} ORDER BY _ts"  # noqa: S608 - all are quoted

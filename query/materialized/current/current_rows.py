@@ -113,8 +113,6 @@ class _Computation:
         view = self._view
         store = self._node.materialized
         status = await store.fetch_status(view.topic_id.bytes)
-        if status.end_offset is None and not self._is_window:
-            raise InvalidQueryError(f"The current rows of {view.name!r} need data format 9. Finish the upgrade.")
         is_blocked = await self._is_blocked(status.position)
         # A deletion may have returned on another node. Like the stored rows, these do not need the catalog's leader.
         with suppress(NotLeaderError), anyio.move_on_after(CATCH_UP_S):
@@ -134,7 +132,7 @@ class _Computation:
         replaced = unite_ranges(corrections.replaced + since(unwritten_ms))
         warnings = self._list_warnings(position)
         check = partial(self._check_unrefreshed, status.position)
-        overlay = Overlay(view, status.end_offset, replaced, computed, corrections.late, warnings, check)
+        overlay = Overlay(view, _get_end_offset(status), replaced, computed, corrections.late, warnings, check)
         return _CurrentRows(overlay, position)
 
     async def _check_unrefreshed(self, position: ViewPosition) -> None:
@@ -269,7 +267,7 @@ class _Computation:
             sql=self._sql,
             requester=self._requester,
             view=self._view,
-            end_offset=status.end_offset,
+            end_offset=_get_end_offset(status),
             query=self._query,
             source=definition.source,
             tables={name: PinnedTable(snapshot) for name, snapshot in tables.items()},
@@ -324,6 +322,11 @@ class _Computation:
         found += [*list_view_warnings(name, self._query, position, self._span), *self._warnings]
         by_message = {warning.message: warning for warning in found if _concerns_reader(warning)}
         return [*by_message.values()]
+
+
+def _get_end_offset(status: ViewStatus) -> int:
+    assert status.end_offset is not None, "A status that was fetched from the leader has an end offset."
+    return status.end_offset
 
 
 def _concerns_reader(warning: TopicWarning) -> bool:

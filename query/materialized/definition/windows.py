@@ -75,7 +75,7 @@ def find_grid(
     chosen: Sequence[SelectItem], scope: Scope, constants: Constants, source: SourceWindow
 ) -> tuple[str, TimeGrid]:
     """Choose the time column among some windows, and return its grid. A local date or time is cast to an instant."""
-    # Any of several windows would give correct rows, but a replacement must find the same one as data format 8.
+    # Any of several windows would give correct rows, but a replacement must find the one that is stored.
     direct = [one for one in chosen if get_function(one[1]) in START_FUNCTIONS and find_window(one[1], scope)]
     fitted = [(one, grid) for one in direct or chosen if (grid := _fit_grid(one.expression, constants, source))]
     if not fitted:

@@ -122,7 +122,7 @@ async def _run_step(step: Step, context: StepContext) -> None:
 
 
 class _RefreshQueries(StepQueries):
-    async def _can_write_parts(self) -> bool:
+    def _can_write_parts(self) -> bool:
         """All rows are in one entry, so those of a large millisecond are compressed like those of a window."""
         return False
 

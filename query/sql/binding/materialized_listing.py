@@ -65,6 +65,7 @@ async def fetch_view_rows(
             cause, position = status.error, status.position
             skipped_ms = max([position.skipped_before_ms, *(one.end_ms for one in [position.incomplete] if one.count)])
             times = {"complete_before": position.complete_before_ms, "skipped_before": skipped_ms}
+            assert status.end_offset is not None, "A status that was fetched from the leader has an end offset."
             overlays[name] = Overlay(view, status.end_offset, ((position.complete_before_ms, TIMESTAMP_MS_MAX),))
             row |= {column: ms for column, ms in times.items() if ms > TIMESTAMP_MS_MIN}
             row |= {"lag_ms": status.lag_ms, "missed_count": position.missed.count}

@@ -15,7 +15,6 @@ from sharding.api.topics import Topic
 from sharding.streams.as_of_tokens import parse_query_token
 from store.errors import InvalidQueryError, SourceChangedError
 from store.index.selected_source import OffsetLimits, RangeSelection
-from store.index.time_index import OFFSET_MAX
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.sources import Source
@@ -52,7 +51,7 @@ class Overlay:
     """
 
     view: Topic
-    end_offset: int | None
+    end_offset: int
     replaced: Ranges
     computed: Sequence[Source] = ()
     late: Ranges = ()
@@ -69,10 +68,9 @@ class Overlay:
             raise changed from None
         if self.computed and (scan.schema and scan.schema.attributes) != (schema and schema.attributes):
             raise changed
-        end_offset = OFFSET_MAX if self.end_offset is None else self.end_offset
         # Next to other sources, a remote one must be wrapped, so that it is read like a local one.
-        hides_anywhere = token.sealed or sum(token.offsets) > end_offset or (scan.remote and self.computed)
-        limits = OffsetLimits([(TIMESTAMP_MS_MAX, [end_offset])]) if hides_anywhere else None
+        hides_anywhere = token.sealed or sum(token.offsets) > self.end_offset or (scan.remote and self.computed)
+        limits = OffsetLimits([(TIMESTAMP_MS_MAX, [self.end_offset])]) if hides_anywhere else None
         edges_ms = [TIMESTAMP_MS_MIN, *(time_ms for span in self.replaced for time_ms in span), TIMESTAMP_MS_MAX]
         remaining = RangeSelection([*zip(edges_ms[::2], edges_ms[1::2], strict=True)], limits)
 

@@ -10,7 +10,6 @@ import pytest
 
 from query.deletions import limits, service, tally
 from sharding.api.topics import NewTopic
-from sharding.cluster.format_version import FormatVersion
 from sharding.cluster.topics import TopicCache
 from sharding.erasure.service import ErasureService
 from sharding.errors import NotLeaderError
@@ -234,9 +233,6 @@ async def test_topics_that_do_not_allow_a_deletion_are_rejected(tmp_path):
         with patch.object(TopicCache, "get", return_value=mirror):
             status, problem = await site.try_count(0, 10)
         assert (status, "mirror" in problem["detail"]) == (400, True)
-        with patch.object(FormatVersion, "wait_if_supported", return_value=False):
-            status, problem = await site.try_count(0, 10)
-        assert (status, "data format 11" in problem["detail"]) == (400, True)
 
 
 async def test_every_node_counts_and_deletes_in_a_stream_of_which_it_has_only_a_part(tmp_path):

@@ -314,7 +314,7 @@ async def test_a_refresh_needs_alter_and_delete_and_reads_as_the_owner(tmp_path)
         assert "lacks Read" in await fail_to_refresh(one)
 
 
-async def test_a_refresh_fails_for_a_lagging_table_a_synced_view_and_an_older_format(tmp_path, monkeypatch):
+async def test_a_refresh_fails_for_a_lagging_table_and_a_synced_view(tmp_path, monkeypatch):
     async with view_node(tmp_path) as one:
         await fill(one, ROWS)
         await one.create_source("u")
@@ -328,8 +328,6 @@ async def test_a_refresh_fails_for_a_lagging_table_a_synced_view_and_an_older_fo
         with monkeypatch.context() as patch:
             patch.setitem(one.node.catalog.sync.destinations, one.node.topics.get("v").topic_id.bytes, None)
             assert "synced" in one.node.materialized.find_refresh_obstacle(one.node.topics.get("v").topic_id.bytes)
-        monkeypatch.setattr(one.node.shard_access, "may_use", lambda number: number < 11)
-        assert "format 11" in await fail_to_refresh(one)
 
 
 async def test_after_a_truncation_the_warning_and_the_failure_name_a_remedy_that_works(tmp_path):

@@ -1,12 +1,11 @@
 """A closed window of `__current` differs from its stored rows only by its own late events."""
 
 import pytest
-from msgspec.structs import replace
 
 from query.materialized.current import corrections
 from query.materialized.steps import positions
 from sharding.api.admission import QueryTicket
-from sharding.api.materialized import RANGES_MAX, ViewPosition
+from sharding.api.materialized import RANGES_MAX
 from store.errors import QueryTooLargeError
 from tests.query.materialized.current.test_current_rows import CURRENT, change_position, fill, read
 from tests.query.materialized.steps.test_step import seal
@@ -212,11 +211,6 @@ async def test_events_after_the_year_9999_get_a_warning_whose_remedy_works(tmp_p
         for name in "vw":
             assert dict(await one.list_problems(f'FROM "{name}.__current"')) == {"skipped": 1}
             assert await one.list_problems(f"""FROM "{name}.__current" WHERE _ts < '9999-01-01'""") == []
-
-
-def test_a_position_of_data_format_9_has_none_of_the_new_fields():
-    position = replace(ViewPosition(), input_checksum=1, input_since_ms=2, past_positions=((3, ()),), unmatched_count=4)
-    assert position.drop_format_10() == ViewPosition()
 
 
 @pytest.mark.parametrize(

@@ -176,13 +176,9 @@ async def test_a_failed_statement_changes_nothing(tmp_path, monkeypatch):
         monkeypatch.setattr(admin, "create_topic", AsyncMock(side_effect=[None, TimedOutError("")]))
         with pytest.raises(TimedOutError):
             await one.define(query)
-        monkeypatch.setattr(admin, "supports_format_9", AsyncMock(return_value=False))
-        with pytest.raises(InvalidQueryError, match="upgrade") as caught:
-            await one.define(query)
         assert one.node.topics.all() == before
         monkeypatch.undo()
-        await run_remedy(one, caught.value)
-        assert await one.define(query) == []
+        await one.define(query)
         assert await compute(one) == [(1,)]
 
 

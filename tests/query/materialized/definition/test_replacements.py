@@ -64,7 +64,7 @@ async def test_a_value_that_would_be_rounded_prevents_a_wider_type_even_if_it_is
         assert await one.rows("n, half") == [(0, (1 << 53) + 1, None), (1_000, 1, None), (2_000, None, 0.5)]
 
 
-async def test_columns_keep_their_names_and_change_only_in_an_upgraded_cluster(tmp_path, monkeypatch):
+async def test_columns_keep_their_names_when_others_are_added_or_widened(tmp_path):
     async with view_node(tmp_path) as one:
         await one.define(query := 'SELECT _ts, n AS "a.b", _ts::TIMESTAMP AS seen FROM t')
         await advance(one, 0, 1)
@@ -72,11 +72,6 @@ async def test_columns_keep_their_names_and_change_only_in_an_upgraded_cluster(t
             columns := f'"{next(iter(one.node.topics.get("v").schema.attributes))}", epoch_us(seen)'
         )
         wider = query.replace("_ts,", "_ts, x AS a_b,").replace("TIMESTAMP", "TIMESTAMP::TIMESTAMP_NS")
-        with monkeypatch.context() as patch:
-            patch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
-            await one.define(query)
-            with pytest.raises(InvalidQueryError, match="data format 9"):
-                await one.define(wider)
         await one.define(wider)
         assert await one.rows(columns) == before
         with pytest.raises(InvalidQueryError, match="cannot change"):
@@ -150,10 +145,6 @@ async def test_the_query_and_the_settings_change_together_or_not_at_all(tmp_path
         await one.define(wider, "v WITH ('retention.bytes' = '1000000')")
         assert states == {(SUMS, None), (wider, "1000000")}
         stop()
-        monkeypatch.setattr(one.node.materialized, "replace", fail_with_settings)
-        monkeypatch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
-        await one.define(wider, "v WITH ('retention.bytes' = '2000000')")
-        assert read_state() == (wider, "2000000")
 
 
 async def test_a_dependent_that_cannot_be_widened_is_named(tmp_path):

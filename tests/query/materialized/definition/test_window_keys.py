@@ -1,7 +1,5 @@
 """A query is accepted only if its steps add up to the whole result, which plain DuckDB computes."""
 
-from unittest.mock import AsyncMock
-
 import pytest
 
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
@@ -182,20 +180,3 @@ async def test_local_days_and_months_are_partitions_and_the_zone_does_not_move_t
             await one.catch_up(f"v{at}")
             reference = f"SELECT w, x, count(*) OVER (PARTITION BY w ORDER BY ms) FROM (SELECT *, {time} AS w FROM e)"
             assert await read(one, f"{TIME}, x, c", f"v{at}.__current") == ask_duckdb(events, reference), time
-
-
-async def test_only_the_new_forms_need_data_format_11(tmp_path, monkeypatch):
-    async with view_node(tmp_path) as one:
-        monkeypatch.setattr(one.node.topic_admin, "supports_format_11", AsyncMock(return_value=False))
-        for query in (
-            f"SELECT window_start, count(*) AS c FROM {TUMBLE} GROUP BY 1",
-            f"SELECT _ts, window_start FROM {HOP}",
-            f"SELECT {SECOND} AS w, {rank('w')} AS r FROM t",
-            f"SELECT count(*) AS c FROM t GROUP BY {SECOND}",
-        ):
-            with pytest.raises(InvalidQueryError, match="data format 11"):
-                await one.define(query)
-        await one.define(
-            f"SELECT {SHIFTED} AS w, {SHIFTED} + INTERVAL 2 seconds AS e, count(*) AS c FROM t GROUP BY ALL"
-        )
-        assert one.make_context().definition.query.window_shifts_ms == {}

@@ -3,7 +3,6 @@
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 from random import Random
-from unittest.mock import AsyncMock
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -64,7 +63,7 @@ async def test_each_local_window_is_written_once_across_clock_changes(tmp_path):
             await check_counts(one, f"v{at}", *calendar)
 
 
-async def test_a_cascade_groups_by_the_window_column_of_its_source(tmp_path, monkeypatch):
+async def test_a_cascade_groups_by_the_window_column_of_its_source(tmp_path):
     days = f"SELECT {LOCAL_DAY.format(BERLIN).replace('_ts', 'w')} AS w, sum(n) AS n FROM v GROUP BY ALL"
     async with view_node(tmp_path) as one:
         await write_times(one)
@@ -81,9 +80,6 @@ async def test_a_cascade_groups_by_the_window_column_of_its_source(tmp_path, mon
         with pytest.raises(InvalidQueryError, match="whole windows"):
             await one.define(months.format("Africa/Lagos"), "months")
         await one.define(months.format(BERLIN), "months")
-        monkeypatch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
-        with pytest.raises(InvalidQueryError, match="data format 9"):
-            await one.define(days, "other")
 
 
 async def test_a_window_from_before_its_zone_moved_is_never_written_in_part(tmp_path):

@@ -2,7 +2,6 @@
 
 import random
 from decimal import Decimal
-from unittest.mock import AsyncMock
 
 import pytest
 
@@ -284,15 +283,6 @@ async def test_a_double_column_takes_the_sum_of_a_newly_guessed_long(tmp_path):
         assert await compute(one) == [(2,)]
         with pytest.raises(InvalidQueryError, match="from double to string"):
             await one.define(group("max(b::VARCHAR) AS r"))
-
-
-async def test_a_summed_field_is_a_double_until_the_cluster_is_upgraded(tmp_path, monkeypatch):
-    async with view_node(tmp_path) as one:
-        monkeypatch.setattr(one.node.topic_admin, "supports_format_10", AsyncMock(return_value=False))
-        await produce(one, {"a": 1, "b": 1})
-        await one.define(group("sum(a) AS r, max(b) AS b"))
-        assert get_declared(one) == {"a": "double", "b": "long"}
-        assert GUESSED not in one.node.topics.get("p").configs
 
 
 async def test_the_notice_of_a_count_mentions_no_attribute(tmp_path):

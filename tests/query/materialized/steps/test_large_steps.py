@@ -4,7 +4,6 @@ import json
 import re
 from inspect import isawaitable
 from random import Random
-from unittest.mock import AsyncMock
 
 import pytest
 from aiokafka.record.memory_records import MemoryRecords
@@ -40,14 +39,11 @@ async def test_the_suggested_limit_lets_a_window_through_in_one_step(tmp_path, m
         assert sorted(await one.rows()) == [(0, n) for n in range(500)]
 
 
-@pytest.mark.parametrize(("query", "is_upgraded"), [(ROWS, True), (UNIQUE, True), (ROWS, False)])
-async def test_a_millisecond_has_each_row_once_although_events_arrive_between_its_parts(
-    tmp_path, monkeypatch, query, is_upgraded
-):
+@pytest.mark.parametrize("query", [ROWS, UNIQUE])
+async def test_a_millisecond_has_each_row_once_although_events_arrive_between_its_parts(tmp_path, monkeypatch, query):
     monkeypatch.setattr(step_queries, "STEP_BYTES_MAX", 2_000)
     async with view_node(tmp_path) as one:
         await one.define(query)
-        monkeypatch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=is_upgraded))
         for partition in range(2):
             await one.write(*((1, {"s": str(n), "n": n}) for n in range(80)), (0, 1), (2, 1), partition=partition)
         await one.close_before(3)
@@ -60,7 +56,7 @@ async def test_a_millisecond_has_each_row_once_although_events_arrive_between_it
                 if query == ROWS and part_count == 3:
                     current = await one.query('SELECT _ts, _key, n FROM "v.__current"')
                     assert sorted(current) == sorted(await one.query(query))
-        assert (part_count > 1) == is_upgraded
+        assert part_count > 1
         assert sorted(await one.query("SELECT _ts, n FROM v")) == sorted(
             await one.query(f"SELECT _ts, n FROM ({query})")
         )

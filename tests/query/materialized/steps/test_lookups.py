@@ -244,7 +244,7 @@ async def test_an_erased_key_reaches_no_later_row_and_its_views_are_not_covered(
             assert found == [(name, is_covered, is_covered, True) for name in "vw"]
 
 
-async def test_a_step_waits_for_the_writer_schemas_of_a_table_and_a_join_for_the_upgrade(tmp_path, monkeypatch):
+async def test_a_step_waits_for_the_writer_schemas_of_a_table(tmp_path):
     (registry := FakeRegistry()).is_down = True
     query = 'SELECT t._ts, quantity AS name FROM t, "trades.__latest"'
     async with view_node(tmp_path, schemas=lookup(tmp_path, registry)) as one:
@@ -256,9 +256,6 @@ async def test_a_step_waits_for_the_writer_schemas_of_a_table_and_a_join_for_the
         one.views.scheduler.start()
         await one.time.until(lambda: one.node.materialized.list_led()["v"].position.has_started)
         assert await one.rows("name") == [(0, 3)]
-        monkeypatch.setattr(one.node.topic_admin, "supports_format_9", AsyncMock(return_value=False))
-        with pytest.raises(InvalidQueryError, match="data format 9"):
-            await one.define(query)
 
 
 async def test_a_compacted_table_blocks_when_a_key_expires_but_not_when_a_client_deletes_it(tmp_path):

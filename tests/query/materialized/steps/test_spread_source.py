@@ -7,7 +7,6 @@ import pytest
 
 from query.materialized.steps import runner
 from sharding.api.topics import NewTopic
-from sharding.parts import topic_read
 from sharding.streams.tick_deferral import FEW_STREAMS_MAX
 from store.model.events import TIMESTAMP_MS_MAX
 from store.model.schema import Schema
@@ -99,9 +98,7 @@ async def test_a_waiting_materialized_view_is_a_reader_of_the_watermark(tmp_path
 
 @pytest.mark.parametrize("replicas", [[(1,), (1,)], [(1,), (2,)]])
 @pytest.mark.parametrize("sealed_count", [0, 1, 2])
-async def test_every_node_recomputes_the_windows_that_a_deletion_left_whole(
-    tmp_path, monkeypatch, replicas, sealed_count
-):
+async def test_every_node_recomputes_the_windows_that_a_deletion_left_whole(tmp_path, replicas, sealed_count):
     time = SimpleNamespace(until=lambda is_done: until_true(is_done, what="the request"))
     async with spread_cluster(tmp_path, 2) as nodes, AsyncExitStack() as stack:
         served = {at: await stack.enter_async_context(serve_views(nodes.node(at), tmp_path, time)) for at in (1, 2)}
@@ -120,8 +117,6 @@ async def test_every_node_recomputes_the_windows_that_a_deletion_left_whole(
         await writers[1].write((200, 4), (1_200, 8), partition=1)
         for one in served.values():
             assert await read(one) == [(0, 1), (1_000, 10)]
-        monkeypatch.setattr(topic_read, "FIND_DELETED_MIN_FORMAT", 99)
-        assert await read(served[2]) == [(0, 1), (1_000, 2)]
 
 
 @pytest.mark.system

@@ -5,7 +5,6 @@ import re
 import shlex
 from contextlib import AsyncExitStack
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import pytest
 
@@ -204,7 +203,7 @@ async def test_the_option_lasts_until_it_is_replaced_and_then_also_holds_written
         assert await read_end_ms(one) == 9_000
 
 
-async def test_a_wait_that_could_never_end_is_rejected_with_a_remedy(tmp_path, monkeypatch):
+async def test_a_wait_that_could_never_end_is_rejected_with_a_remedy(tmp_path):
     async with view_node(tmp_path) as one:
         await one.create_source("c", configs={"cleanup.policy": "compact"})
         await one.define("SELECT _ts, s, n FROM t")
@@ -214,10 +213,6 @@ async def test_a_wait_that_could_never_end_is_rejected_with_a_remedy(tmp_path, m
             with pytest.raises(InvalidConfigError, match=f"'{table}'.*{cause}") as caught:
                 await one.define(query, WAITING.format("v"))
             await one.define(query, "v " + re.search(r"WITH \(.*\)", str(caught.value))[0])
-
-        monkeypatch.setattr(one.node.topic_admin, "supports_format_11", AsyncMock(return_value=False))
-        with pytest.raises(InvalidConfigError, match="format 11"):
-            await join(one, table="t", name="w")
 
 
 async def test_the_commands_for_an_empty_and_a_quiet_table_let_the_view_advance(tmp_path):

@@ -10,14 +10,13 @@ import pytest
 
 from query.sql import service
 from sharding.api.topics import NewTopic
-from sharding.parts import topic_read
-from sharding.streams.runs import seal_runner
 from sharding.streams.stream import TopicStream
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.timestamps import NanosecondTime
 from store.runs import reader
 from tests.gateway.test_any_node import serve_http
+from tests.query.sql.old_runs import seal_as_format_8
 from tests.query.sql.sources.fields.test_resolver import open_topics
 from tests.query.sql.test_service import REQUESTER, run_query, run_sql_service
 from tests.support.fake_clock import FakeClock
@@ -98,7 +97,7 @@ async def append(node, topic, events):
 async def test_results_follow_the_attribute_as_it_departs_from_event_time(tmp_path, monkeypatch, case):
     unit, is_old = case
     if is_old:
-        monkeypatch.setattr(seal_runner, "FAULT_COUNTS_MIN_FORMAT", 99)
+        seal_as_format_8(monkeypatch)
     else:
         monkeypatch.delattr(reader, "profile_times")  # The manifest has the profile.
     async with time_node(tmp_path, FakeClock(START_MS + 9 * HOUR_MS)) as node, run_sql_service(node, tmp_path) as sql:
@@ -199,9 +198,8 @@ async def check_literals(sql):
             assert found[0].to_pylist() == [1], condition
 
 
-async def test_other_nodes_report_the_agreement_once_the_cluster_is_upgraded(tmp_path, monkeypatch):
+async def test_other_nodes_report_the_agreement(tmp_path):
     async with time_nodes(tmp_path) as nodes, serve_http(nodes.node(3), tmp_path / "node3/topics") as (_, client):
-        await nodes.until(lambda: all(one.node.shard_access.may_use(9) for one in nodes.running))
         new = NewTopic(name="t", replicas=[[1], [2]], schema=make_schema("ns"))
         topic, events = await nodes.node(3).topic_admin.create_topic(new), []
 
@@ -219,7 +217,4 @@ async def test_other_nodes_report_the_agreement_once_the_cluster_is_upgraded(tmp
             assert response.is_success, response.text
             if shape == "exact":
                 await nodes.seal(topic)
-                with monkeypatch.context() as patch:
-                    patch.setattr(topic_read, "LOCATE_TIMES_MIN_FORMAT", 99)
-                    await check(is_pushed=False)
             await check(is_pushed=shape != "apart")

@@ -10,11 +10,12 @@ from query.materialized.steps.step_planner import StepBudget
 from sharding.api.topics import NewTopic
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.streams import warning_monitor
-from sharding.streams.runs import merger, seal_runner
+from sharding.streams.runs import merger
 from store.decoding.schema_cache import SchemaCache
 from store.model.events import Record
 from store.model.schema import Schema
 from store.query import mistyped_counter
+from tests.query.sql.old_runs import seal_as_format_7, seal_as_format_8
 from tests.query.sql.sources.fields.test_resolver import ORDERS, Registry, open_topics
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import avro, prefix, protobuf, trade_file
@@ -107,7 +108,7 @@ async def test_every_fault_has_one_count_for_the_range_and_a_remedy(tmp_path):
 
 
 async def test_runs_of_format_8_are_counted_and_an_erasure_stores_the_counts(tmp_path, monkeypatch):
-    monkeypatch.setattr(seal_runner, "FAULT_COUNTS_MIN_FORMAT", 99)
+    seal_as_format_8(monkeypatch)
     async with view_node(tmp_path) as one:
         for case in ("unreadable", "lines", "parent", "units"):
             await create(one, case, case)
@@ -210,7 +211,7 @@ async def test_a_view_counts_each_event_once_and_is_repaired_by_creating_it_agai
 
 
 async def test_a_view_takes_shorter_steps_instead_of_leaving_records_unchecked(tmp_path, monkeypatch):
-    monkeypatch.setattr(seal_runner, "MISTYPED_COUNTS_MIN_FORMAT", 99)
+    seal_as_format_7(monkeypatch)
     monkeypatch.setattr(mistyped_counter, "RECORDS_MAX", mistyped_counter.RECORDS_PER_RUN + 1)
     async with view_node(tmp_path) as one:
         for ms in (0, 1_000, 2_000):
@@ -224,7 +225,7 @@ async def test_a_view_takes_shorter_steps_instead_of_leaving_records_unchecked(t
 
 @pytest.mark.parametrize("is_failing", [False, True])
 async def test_a_view_keeps_its_pace_if_shorter_steps_check_no_more(tmp_path, monkeypatch, is_failing):
-    monkeypatch.setattr(seal_runner, "MISTYPED_COUNTS_MIN_FORMAT", 99)
+    seal_as_format_7(monkeypatch)
     monkeypatch.setattr(mistyped_counter, "RECORDS_MAX", 0)
     if is_failing:
         monkeypatch.setattr(mistyped_counter.MistypedCounter, "count", Mock(side_effect=OSError("unreadable")))
