@@ -456,7 +456,7 @@ class Topics:
     async def fetch_source_configs(self, topic: str, keys: Sequence[str], expected: str) -> tuple[dict[str, str], str]:
         """Return the values from the first broker that has the `expected` one, or else none and an error message.
 
-        This needs only Read on the topic. Further brokers are tried because a cluster may be partly upgraded. Raises
+        This needs only Read on the topic. Further brokers are tried because one may lag behind a recent change. Raises
         KafkaError if all of them fail temporarily.
         """
         request = DescribeConfigsRequest([(TOPIC_RESOURCE, topic, list(keys))])
@@ -727,7 +727,7 @@ class _StickyAssignor(AbstractPartitionAssignor):
         self._numbers: list[int] = []
 
     def metadata(self, topics: Iterable[str]) -> ConsumerProtocolMemberMetadata:  # pyright: ignore[reportIncompatibleMethodOverride] - see `_ActiveStandbyAssignor`
-        numbers = [*self._numbers, *(~number for number in self._claim())]  # Earlier releases ignore negative numbers.
+        numbers = [*self._numbers, *(~number for number in self._claim())]  # A claim is sent as a negative number.
         return ConsumerProtocolMemberMetadata(0, sorted(topics), msgspec.json.encode(numbers))
 
     def assign(  # pyright: ignore[reportIncompatibleMethodOverride] - see `_ActiveStandbyAssignor`

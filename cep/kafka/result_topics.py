@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
 from types import MappingProxyType
-from typing import Final, Literal, NamedTuple, cast
+from typing import Literal, NamedTuple, cast
 
 from store.errors import InvalidSchemaError
 from store.model.declarations import AS, Declaration
@@ -23,8 +23,6 @@ from .clients import INFINITE_RETENTION, Brokers, Topics
 
 ResultSchema = Mapping[str, str] | Literal[False] | None
 """The argument `schema` of `to()`: declarations that override the inferred ones, or False for no schema."""
-
-_FORMAT_4_TYPES: Final = frozenset(("long", "double", "string", "boolean", "timestamp"))
 
 log = logging.getLogger(__name__)
 
@@ -91,34 +89,24 @@ def declare_columns(outputs: Sequence[ResultOutput], sources: Mapping[str, Colum
 
 
 async def create_result_topic(topics: Topics, topic: str, size: TopicSize, declared: Mapping[str, str]) -> None:
-    """Create a topic unless it exists, with as many of the declarations as the broker accepts.
+    """Create a topic unless it exists, with its declarations if the broker accepts them.
 
-    Apache Kafka rejects any schema, and Timesplit rejects the newer types until all of its nodes are upgraded. Raises a
-    retriable KafkaError, or OutputError.
+    Apache Kafka rejects any schema. Raises a retriable KafkaError, or OutputError.
     """
-    basic = {name: text for name, text in declared.items() if text.partition(AS)[0] in _FORMAT_4_TYPES}
-    rejection: OutputError | None = None
-    accepted: Mapping[str, str] = {}
-    attempts: list[tuple[Mapping[str, str], dict[str, str]]] = [(declared, {"schema.inferred": "true"}), (basic, {})]
-    for candidate, marker in attempts:
-        if not candidate:
-            continue
-        configs = {**INFINITE_RETENTION, "schema": json.dumps(candidate), "view.enabled": "false", **marker}
-        try:
-            await topics.create(topic, *size[:2], {**configs, **size.configs})
-        except OutputError as error:
-            rejection = rejection or error
-        else:
-            accepted = candidate
-            break
-    else:
-        await topics.create(topic, *size[:2], {**INFINITE_RETENTION, **size.configs})
-    if rejection is not None and accepted != declared:
+    plain_configs = {**INFINITE_RETENTION, **size.configs}
+    if not declared:
+        await topics.create(topic, *size[:2], plain_configs)
+        return
+    schema_configs = {"schema": json.dumps(declared), "view.enabled": "false", "schema.inferred": "true"}
+    try:
+        await topics.create(topic, *size[:2], {**schema_configs, **plain_configs})
+    except OutputError as rejection:
+        await topics.create(topic, *size[:2], plain_configs)
         log.warning(
             "The topic %r was created without the attributes %s, which its broker does not accept. This does not"
             " affect its rows. The broker's response was: %s",
             topic,
-            ", ".join(name for name in declared if name not in accepted),
+            ", ".join(declared),
             rejection,
         )
 

@@ -1,7 +1,7 @@
 """The time of the latest update of each key of a table, which a late update must not overwrite.
 
 Deleted keys stay, up to a limit. The changelog keys are nested lists, and the values look like rows without a record
-key, so release 0.2 restores them as a row of the null group, which no event looks up.
+key.
 """
 
 from collections.abc import Iterable

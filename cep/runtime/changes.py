@@ -112,7 +112,7 @@ async def plan_start(
     except (KafkaError, TimeoutError) as error:
         if sinks or is_retriable(error):
             raise
-        # An unchanged app must not need more ACLs than it did with earlier releases.
+        # An unchanged app runs without the ACLs that this check needs.
         log.warning("%s cannot check whether another version has published to its topics: %r", group, error)
         return start
     own = {get_group_id(app, one.plan.topics) for one in merges}

@@ -83,7 +83,7 @@ class InputDecoding:
             if source is None and self._plan.is_committed and self._plan.is_strict:
                 raise SourceError(
                     f"merge(strict=True) needs the schema of {topic!r}, which the cluster does not provide. Grant the"
-                    " app Read on the topic, and upgrade nodes of an earlier release."
+                    " app Read on the topic."
                 )
             chars_max = self._compute_schema_chars_max(stream)
             declarations = self._select_declarations(stream, None if self._plan.is_strict else chars_max)
@@ -122,7 +122,7 @@ class InputDecoding:
             if source is None and self._plan.is_committed:
                 warnings[f"{topic} source"] = (
                     f"The cluster does not provide the schema of {topic!r}, so a new app reads only the top-level"
-                    " members of its JSON values. Upgrade the nodes of an earlier release."
+                    " members of its JSON values. Grant the app Read on the topic."
                 )
             if source is None or pin is None:
                 continue

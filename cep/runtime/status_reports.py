@@ -164,7 +164,7 @@ def describe_crash(error: BaseException) -> str:
 def build_stall_report(group: str, reason: str | None, *, has_crashed: bool = False) -> bytes:
     """Build the record with which any worker of a group reports a stall, or with None its end.
 
-    It has no `app` field, so that nodes of earlier releases skip it.
+    Unlike a task's report, it has no `app` field.
     """
     place = f"It {'ran' if has_crashed else 'runs'} on {socket.gethostname()} as process {os.getpid()}."
     text = reason and _shorten_warning(f"{reason} {place}")

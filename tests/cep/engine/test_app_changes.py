@@ -307,12 +307,6 @@ def test_a_layout_that_does_not_fit_is_left_out_unless_it_is_needed() -> None:
         encode_metadata(replace(state, emitted=200))
 
 
-def test_a_release_without_layouts_sees_another_plan_while_an_output_catches_up() -> None:
-    state = make_commit(sums(), 135)
-    assert f'"{state.plans}"' in encode_metadata(state)
-    assert f'"{state.plans}"' not in encode_metadata(replace(state, emitted=200))
-
-
 def make_outputs_with_comprehensions() -> list[Output]:
     doubled = {f"{name}2": lambda event, name=name: event[name] * 2 for name in ("x", "y")}
     first, second = [lambda event, _match, limit=limit: event["x"] > limit for limit in (1, 2)]

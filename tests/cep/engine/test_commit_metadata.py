@@ -8,7 +8,7 @@ import pytest
 
 import cep
 from cep.engine.commit_metadata import CommitMetadata, compute_schema_chars_max, decode_metadata, encode_metadata
-from cep.engine.pins import DENIED_CHARS_MAX, Pin, pack_declarations
+from cep.engine.pins import DENIED_CHARS_MAX, Pin
 from cep.model.events import NEVER_MS
 
 NOW_MS = 1_700_000_000_000
@@ -58,19 +58,9 @@ def test_metadata_from_before_chained_operators_is_still_read() -> None:
     assert decode_metadata(text) == CommitMetadata(3, 20, 9, 19, "a433939301806467")
 
 
-@pytest.mark.parametrize(
-    ("pin", "is_shared"),
-    [
-        (None, True),
-        (Pin("id", pack_declarations({"n": "long"})), True),
-        (Pin("id", pack_declarations({"n": "long as m"})), False),
-        (Pin(is_strict=True), False),
-        (Pin(is_corrected=True), False),
-        (Pin(has_registry=True), False),
-    ],
-)
-def test_a_release_without_pins_sees_another_plan_if_the_pin_matters(pin: Pin | None, is_shared: bool) -> None:
-    state = CommitMetadata(3, 20, 9, 19, "a433939301806467", pin=pin)
-    text = encode_metadata(state)
-    assert (json.loads(text)["plans"] == state.plans) is is_shared
-    assert decode_metadata(text) == state
+@pytest.mark.parametrize("suffix", ["+pin", "+sql", "+layout", "+sql+layout"])
+def test_the_suffix_that_release_0_5_appends_to_a_fingerprint_is_ignored(suffix: str) -> None:
+    state = CommitMetadata(3, 20, 9, 19, "a433939301806467", pin=Pin(is_strict=True, is_corrected=True))
+    fields = json.loads(encode_metadata(state))
+    assert fields["plans"] == state.plans
+    assert decode_metadata(json.dumps({**fields, "plans": state.plans + suffix})) == state

@@ -149,18 +149,13 @@ class Broker:
         self.created.append((partition_count, replication_factor, json.loads((configs or {}).get("schema", "{}"))))
 
 
-@pytest.mark.parametrize(("rejected", "kept"), [((), ["n", "g"]), (("lenient",), ["n"]), (("schema",), [])])
+@pytest.mark.parametrize(("rejected", "kept"), [((), ["n", "g"]), (("schema",), [])])
 async def test_a_topic_is_created_with_the_attributes_that_its_broker_accepts(rejected, kept, caplog):
     declared, broker = {"n": "long", "g": "string lenient"}, Broker(*rejected)
     with caplog.at_level(logging.INFO):
         await create_result_topic(broker, "out", TopicSize(2, 3), declared)
     assert broker.created == [(2, 3, {name: declared[name] for name in kept})]
     assert ("'out' was created without" in caplog.text) == bool(rejected)
-
-
-async def test_an_older_cluster_gets_a_basic_schema_without_a_warning(caplog):
-    await create_result_topic(broker := Broker("schema.inferred"), "out", TopicSize(1, 1), {"n": "long"})
-    assert (broker.created, caplog.text) == ([(1, 1, {"n": "long"})], "")
 
 
 async def test_a_principal_that_may_not_create_topics_gets_the_error():

@@ -89,7 +89,7 @@ async def test_a_late_update_applies_unless_its_key_has_a_newer_one(make_topics,
 
 
 @pytest.mark.evidence
-async def test_an_app_of_release_0_2_keeps_its_rows_and_can_be_rolled_back(make_topics, tmp_path):
+async def test_an_app_of_release_0_2_keeps_its_rows(make_topics, tmp_path):
     one = make_topics("released")
     release = {
         "PYTHONPATH": f"{export_last_release(FORMAT_8_RELEASE)}:{ROOT}",
@@ -97,24 +97,19 @@ async def test_an_app_of_release_0_2_keeps_its_rows_and_can_be_rolled_back(make_
         "TIMESPLIT_PURE": "1",
     }
 
-    async def run_release(values):
-        with worker(one.node, one.name, "", "", tmp_path, module="tests.cep.apps.rates", **release) as process:
-            await one.expect(values)
-            process.terminate()
-            process.wait(60)
-
     await one.send(one.name, *((ms, "a", 1) for ms in (15, 28, 35, 45)), tick=50)
     await one.send(one.table, (0, "a", 1), tick=10)
     await one.send(one.table, (5, "a", 2), tick=20)
-    await run_release([1])
+    with worker(one.node, one.name, "", "", tmp_path, module="tests.cep.apps.rates", **release) as process:
+        await one.expect([1])
+        process.terminate()
+        process.wait(60)
     app = make_app(one.name, one.node.kafka)
     assert await count_verified(app) == 1
     await one.send(one.table, tick=30)
     await one.send(one.table, (25, "a", 3), tick=40)
     await one.run(app, [1, 1, 3])
     assert await count_verified(app) == 3
-    await one.send(one.table, tick=50)
-    await run_release([1, 1, 3, 3])
 
 
 @pytest.mark.parametrize("is_remote", [False, True])
