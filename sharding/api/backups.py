@@ -85,8 +85,8 @@ class PartitionState(msgspec.Struct, frozen=True):
     has_sources: bool = False
     has_destination: bool = False
     is_materialized: bool = False
-    leader_epoch: int | None = None
-    superseding_end: int | None = None
+    leader_epoch: int = 0
+    superseding_end: int = 0
     deletion_number: int = 0
     has_unrecorded_deletion: bool = False
 

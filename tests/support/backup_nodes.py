@@ -11,8 +11,10 @@ from typing import TypeVar
 from unittest.mock import patch
 
 import click
+import pytest
 from click.testing import CliRunner, Result
 
+from sharding.api.cuts import CutResult
 from sharding.api.partitions import PartitionApi
 from sharding.packs import compactor as pack_rewriting
 from sharding.packs import retention
@@ -22,6 +24,7 @@ from store.records.batches import decode_records
 from tests.support.node_cluster import wall_ms
 from tests.support.partitions import append_with_retry
 from tests.support.time_nodes import TimeNodes
+from timesplit.backups.cuts import CutTaker
 from timesplit.backups.layout import Backup
 from timesplit.backups.restore import RestoredTopic, restore
 from timesplit.backups.save import save
@@ -138,6 +141,11 @@ class BackupNodes(TimeNodes):
             one for one in await self.kafka(lambda kafka: kafka.fetch_commits(group)) if one.topic.startswith(name)
         ]
         return sorted(one._replace(topic=one.topic.removeprefix(name)) for one in commits)
+
+
+def deny_exact_cuts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make backups put their cut together from parts, as they do for a user without Describe on the cluster."""
+    monkeypatch.setattr(CutTaker, "_request_cut", lambda *_: (None, CutResult(None, "The cut was denied")))
 
 
 def _ignore(_: object) -> None:

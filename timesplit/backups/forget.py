@@ -5,7 +5,6 @@ topic's files are deleted afterwards. If that is interrupted, the same command o
 """
 
 from collections.abc import Callable
-from typing import cast
 from uuid import UUID
 
 import msgspec
@@ -61,13 +60,13 @@ def _check_deleted(client: NodeClient, backup: Backup, topic: SavedTopic) -> Non
         raise BackupError(f"Topic {topic.name!r} is the schema registry, which the other topics need for a restore.")
     if topic in backup.list_deleted_topics():
         return
-    cluster = client.request_object("GET", "/cluster")
-    if (cluster_id := cluster["cluster_id"]) != backup.cluster_id:
+    cluster_id = client.request_object("GET", "/cluster")["cluster_id"]
+    if cluster_id != backup.cluster_id:
         raise BackupError(
             f"Only cluster {backup.cluster_id} can confirm that topic {topic.name!r} was deleted, but this is cluster"
             f" {cluster_id}. Choose one of its nodes with --http."
         )
-    if fetch_ledgers(client, topic.name, cast("int", cluster.get("format", 0))).live_id == topic.topic_id:
+    if fetch_ledgers(client, topic.name).live_id == topic.topic_id:
         raise BackupError(f"Topic {topic.name!r} with the id {topic.topic_id} still exists. Delete it first.")
 
 

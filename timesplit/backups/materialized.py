@@ -14,8 +14,7 @@ import msgspec
 from sharding.api.backups import SavedView, list_source_chain
 from sharding.api.materialized import format_lookup_wait
 
-from ..clients.http_api import ProblemError
-from ..clients.node_client import ClientError, NodeClient, make_path
+from ..clients.node_client import ClientError, NodeClient, get_status, make_path
 from .errors import is_forbidden
 from .layout import SavedTopic
 from .topic_loader import TopicLoader
@@ -40,8 +39,7 @@ def restore_view(client: NodeClient, loader: TopicLoader, restored: Iterable[tup
     try:
         client.request("POST", make_path("topics", loader.name, "restore", "materialized"), body=body)
     except ClientError as error:
-        status = cause.status if isinstance(cause := error.__cause__, ProblemError) else None
-        if status not in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND} and not is_forbidden(error):
+        if get_status(error) not in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND} and not is_forbidden(error):
             raise
         return [f"restored as an ordinary topic, which erasures in {view.source} do not reach: {error}"]
     statement = f'CREATE OR REPLACE MATERIALIZED VIEW "{loader.name}"{_format_options(view)} AS ...'

@@ -44,7 +44,7 @@ class ChunkReader:
     def refresh(self) -> None:
         source = self._source
         states = source.read_states()
-        is_sealed = has_events(source.configs) or (states[0].tick > 0 and source.has_readable_history())
+        is_sealed = has_events(source.configs) or states[0].tick > 0
         self.is_compacted = any(state.is_compacted for state in states)
         self._has_runs = is_sealed and not self.is_compacted
         starts = [state.log_start for state in states]

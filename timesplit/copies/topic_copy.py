@@ -13,7 +13,6 @@ from typing import Final, cast
 
 from sharding.api.standby_roles import UNBOUND, make_standby_error
 from sharding.errors import ShardingError
-from sharding.streams.runs.retention import SAME_AS_TOPIC
 from sharding.streams.schema_lookup import SchemaRegistry
 from sharding.topics.configs import LONG_MAX, get_config, get_int_config, has_events, is_compacted, is_restoring
 from store.decoding.registry_client import HttpSchemaRegistry
@@ -78,7 +77,7 @@ def copy_topic(
         source = SourceTopic(client, kafka, description)
         if is_restoring(source.configs):
             raise CopyError(f"Topic {old!r} is being restored. Copy it when the restore has finished.")
-        notes = [f"Buffered inserts may be missing: {reason}." for reason in flush(client, [old], nodes)]
+        notes = [f"Buffered inserts may be missing: {reason}." for reason in flush(client, old)]
         if options.uses_producer_time and get_config(source.configs, "event.time.keep.produced").lower() != "true":
             notes.append(
                 f"Topic {old} does not set event.time.keep.produced=true. Records that were stored without that setting"
@@ -225,7 +224,7 @@ class _TopicCopy:
         return SourceTopic(self._client, self._kafka, self._client.request_object("GET", self._path))
 
     def _check_id(self, topic: SourceTopic, index: int) -> None:
-        found = self._kafka.fetch_source_configs((topic.name, index)).get(source_configs.TOPIC_ID, topic.topic_id)
+        found = self._kafka.fetch_source_configs((topic.name, index))[source_configs.TOPIC_ID]
         if found != topic.topic_id:
             raise CopyError(
                 f"Topic {topic.name!r} was deleted and created again during the copy, so the copy has stopped. Delete"
@@ -237,7 +236,7 @@ class _TopicCopy:
 
     def _create_target(self) -> Row:
         source = self._source
-        history_ms = source.read_history().default_retention_ms if source.has_readable_history() else SAME_AS_TOPIC
+        history_ms = source.read_history().default_retention_ms
         own = source.inheritable_configs
         if get_int_config(own, "lateness.ms") == LONG_MAX:
             # The source may be an unfinished copy, whose temporary settings must not become permanent.

@@ -4,6 +4,7 @@ import asyncio
 import json
 import shutil
 import tarfile
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
@@ -12,9 +13,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from oscompat.folders import find_paths
-from sharding.api.data_formats import MICROSECONDS_MIN_FORMAT
 from sharding.api.topics import NewTopic
+from sharding.cluster.catalog import TopicRecord
 from sharding.streams.runs import sealer as sealing
+from sharding.streams.runs.seal_job import SealPlan
 from store.model.events import Record
 from store.records.batches import decode_records
 from store.runs.timestamp_units import microsecond_columns
@@ -126,8 +128,8 @@ async def test_runs_in_milliseconds_and_in_microseconds_are_restored_with_their_
 
     async with backup_nodes(tmp_path) as nodes:
         await nodes.http("POST", "/topics", {"name": "t", "configs": {"schema": '{"at": "timestamp"}'}})
-        for row, first_format in enumerate((MICROSECONDS_MIN_FORMAT + 1000, MICROSECONDS_MIN_FORMAT)):
-            monkeypatch.setattr(sealing, "MICROSECONDS_MIN_FORMAT", first_format)
+        for row, use_microseconds in enumerate((False, True)):
+            monkeypatch.setattr(sealing, "SealPlan", partial(SealPlan, use_microseconds=use_microseconds))
             await nodes.produce("t", 0, [Record(0, T0 + row, None, b'{"at": %d}' % (T0 - row))])
             await nodes.http("POST", "/topics/t/splits/seal")
         runs = find_paths(tmp_path, "node1/topics/*/*/main*.parquet")
@@ -186,7 +188,11 @@ async def test_a_restored_topic_ignores_schema_ids_in_headers_if_its_source_did(
     async with backup_nodes(tmp_path) as nodes:
         await nodes.node(1).topic_admin.create_topic(NewTopic(name="new", partitions=1, configs=configs))
         with monkeypatch.context() as patch:
-            patch.setattr("sharding.services.topic_admin.HEADER_IDS_MIN_FORMAT", 99)
+            # A topic that was created before data format 7 has this default.
+            patch.setattr(
+                "sharding.services.topic_admin.TopicRecord",
+                lambda **fields: TopicRecord(**fields | {"reads_header_ids": False}),
+            )
             await nodes.node(1).topic_admin.create_topic(NewTopic(name="old", partitions=1, configs=configs))
         await nodes.backup()
         for name, is_read in (("new", True), ("old", False)):
@@ -220,7 +226,7 @@ async def test_a_sealed_topic_without_a_schema_is_restored_with_fewer_replicas_t
         assert ([row["_key"] for row in events["rows"]], nodes.node(2).topics.get("copy").configs) == (["ada"], {})
 
 
-async def test_a_backup_of_the_last_release_is_restored_and_continued(tmp_path: Path) -> None:
+async def test_a_backup_of_format_1_is_restored_and_continued(tmp_path: Path) -> None:
     expected = json.loads((RELEASED / "backup.json").read_text())
     with tarfile.open(RELEASED / "backup.tar.xz") as archive:
         archive.extractall(tmp_path)
@@ -252,7 +258,7 @@ async def test_a_backup_of_the_last_release_is_restored_and_continued(tmp_path: 
         assert list(verify_files(folder, read_backup(folder).files)) == [], (
             "an interrupted backup leaves the older one intact"
         )
-        assert (old.format, (await nodes.backup("trades")).format) == (1, 4)
+        assert (old.format, (await nodes.backup("trades")).format) == (1, 5)
         for name, view in ("trades", ".__time"), ("payments", ""):
             assert (await nodes.restore(name, f"{name}2")).notes == []
             if view:

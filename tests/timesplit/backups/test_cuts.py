@@ -8,19 +8,17 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
-from sharding.api.data_formats import CUT_MIN_FORMAT
 from sharding.api.groups import CommittedOffset
 from sharding.api.transactions import OffsetCommitSpec
 from sharding.backups import cuts
 from sharding.transactions.markers import MarkerWriter
 from store.model.events import Record
-from tests.support.backup_nodes import BackupNodes, backup_nodes
+from tests.support.backup_nodes import BackupNodes, backup_nodes, deny_exact_cuts
 from tests.support.transactions import TransactionalProducer
 from timesplit.backups import inexact_cut
 from timesplit.backups.layout import commit_backup, read_backup
 from timesplit.backups.restore import restore
 from timesplit.backups.topic_saver import TopicSaver
-from timesplit.clients.source_topic import SourceTopic
 from timesplit.commands import backup as backup_command
 
 COMPACTED = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}
@@ -55,7 +53,6 @@ class Copier:
 @asynccontextmanager
 async def application(tmp_path):
     async with backup_nodes(tmp_path) as nodes:
-        await nodes.until(lambda: nodes.node(1).shard_access.may_use(CUT_MIN_FORMAT), what="cuts")
         for name, configs in ("in", {}), ("out", {}), ("state", COMPACTED):
             await nodes.http("POST", "/topics", {"name": name, "partitions": 1, "configs": configs})
         await nodes.produce("in", 0, [Record(at, nodes.now_ms(), None, b"{}") for at in range(5_000)])
@@ -128,7 +125,7 @@ async def test_results_behind_an_open_transaction_are_saved_and_it_follows_in_th
 ):
     async with application(tmp_path) as (nodes, copier):
         if not has_cuts:
-            monkeypatch.setattr("timesplit.backups.cuts.CUT_MIN_FORMAT", 1_000)
+            deny_exact_cuts(monkeypatch)
             monkeypatch.setattr(inexact_cut, "MARKER_WAIT_S", 0)
         slow, aborter = Copier(nodes, "slow"), Copier(nodes, "aborter")
         await copier.copy()
@@ -165,7 +162,7 @@ async def test_an_open_transaction_whose_first_records_are_gone_stays_out_of_the
         assert [await read_progress(nodes, group) for group in ("copier", "slow")] == [exactly(1), exactly(0)]
 
 
-async def test_a_tail_is_read_again_after_the_last_release_has_rewritten_the_manifest(tmp_path):
+async def test_a_tail_is_read_again_after_release_0_4_has_rewritten_the_manifest(tmp_path):
     async with application(tmp_path) as (nodes, copier):
         slow = Copier(nodes, "slow")
         await copier.copy()
@@ -184,17 +181,20 @@ async def test_a_tail_is_read_again_after_the_last_release_has_rewritten_the_man
         assert [await read_progress(nodes, group) for group in ("copier", "slow")] == [exactly(2), exactly(1)]
 
 
-async def test_on_a_node_of_the_last_release_the_outputs_end_after_the_changelogs(tmp_path, monkeypatch):
-    monkeypatch.setattr("timesplit.backups.cuts.CUT_MIN_FORMAT", 1_000)
+async def test_in_an_inexact_backup_the_outputs_end_after_the_changelogs(tmp_path, monkeypatch):
+    deny_exact_cuts(monkeypatch)
     monkeypatch.setattr(inexact_cut, "CHANGELOG_SUFFIX", "state")
-    read_state = SourceTopic.read_state
-    monkeypatch.setattr(SourceTopic, "read_state", lambda *given: replace(read_state(*given), superseding_end=None))
     async with application(tmp_path) as (nodes, copier):
+
+        async def copy_and_compact():
+            await copier.copy()
+            await nodes.compact()
+
         await copier.copy()
-        before_saving(monkeypatch, "state", copier.copy)
+        before_saving(monkeypatch, "state", copy_and_compact)
         await nodes.backup()
         (warning,) = nodes.warnings
-        assert ("upgrade" in warning, "lose" in warning) == (True, False)
+        assert ("denied" in warning, "lose" in warning) == (True, False)
         await roll_back(nodes)
         assert await read_progress(nodes) == (1, [1, 2], 2)
 
@@ -202,7 +202,7 @@ async def test_on_a_node_of_the_last_release_the_outputs_end_after_the_changelog
 @pytest.mark.parametrize("has_cuts", [True, False])
 async def test_a_backup_without_a_hidden_group_is_inexact_even_if_nothing_is_new(tmp_path, monkeypatch, has_cuts):
     if not has_cuts:
-        monkeypatch.setattr("timesplit.backups.cuts.CUT_MIN_FORMAT", 1_000)
+        deny_exact_cuts(monkeypatch)
     async with application(tmp_path) as (nodes, copier):
         await copier.copy()
         allow = {"principal": "User:*", "operation": "all"}
@@ -222,7 +222,7 @@ async def test_a_backup_without_a_hidden_group_is_inexact_even_if_nothing_is_new
 async def test_an_inexact_backup_of_several_changelogs_may_lose_results(
     tmp_path, monkeypatch, changelog_count, may_lose
 ):
-    monkeypatch.setattr("timesplit.backups.cuts.CUT_MIN_FORMAT", 1_000)
+    deny_exact_cuts(monkeypatch)
     async with application(tmp_path) as (nodes, copier):
         for number in range(changelog_count):
             await nodes.http("POST", "/topics", {"name": f"store{number}-changelog", "configs": COMPACTED})
@@ -273,15 +273,15 @@ async def test_a_commit_whose_markers_are_late_makes_the_backup_inexact_but_lose
         assert await read_progress(nodes) == exactly(2)
 
 
-async def test_a_partly_upgraded_cluster_is_inexact_only_with_transactions(tmp_path, monkeypatch):
-    monkeypatch.setattr("timesplit.backups.cuts.CUT_MIN_FORMAT", 1_000)
+async def test_a_backup_without_an_exact_cut_is_inexact_only_with_transactions(tmp_path, monkeypatch):
+    deny_exact_cuts(monkeypatch)
     async with application(tmp_path) as (nodes, copier):
         await nodes.backup()
         assert nodes.warnings == []
         await copier.copy()
         await nodes.backup()
         (warning,) = nodes.warnings
-        assert "upgraded" in warning
+        assert "denied" in warning
         assert "'copier'" in warning
         listed = json.loads((await nodes.run_command(backup_command.command, "--list", "--json")).stdout)
         assert [row["exact"] for row in listed["generations"]] == [False, True]

@@ -13,18 +13,18 @@ from sharding.erasure.service import ErasureService
 from sharding.services.materialized_views import MaterializedViewStore
 from store.model.events import Record, TimeRange
 from tests.support.backup_nodes import backup_nodes
-from tests.support.last_release import export_last_release
+from tests.support.last_release import FORMAT_10_RELEASE, export_last_release
 from tests.support.range_deletions import delete_range
 from tests.support.services import pause_service, paused_service
 from tests.support.view_node import START_MS, SUMS
-from timesplit.backups import deletions, save
-from timesplit.backups.layout import DELETIONS_FORMAT, LEDGERS_FORMAT, read_backup
+from timesplit.backups import deletions
+from timesplit.backups.layout import read_backup
 from timesplit.backups.save import ATTEMPTS_MAX, IncompleteBackupError
 from timesplit.backups.topic_saver import TopicSaver
 from timesplit.clients.node_client import ClientError
 from timesplit.commands import backup
 
-from .test_generations import ADA, STREAM, T0, create, erase, find_erased, read
+from .test_generations import ADA, STREAM, T0, back_up_without_ledgers, create, erase, find_erased, read
 from .test_materialized import advance, cluster, roll_back
 
 SPAN = TimeRange(first_ms=T0 + 1, end_ms=T0 + 3)
@@ -79,7 +79,6 @@ async def test_earlier_generations_keep_the_range_and_later_ones_lack_it(tmp_pat
         await nodes.backup()
         await wait_until_removed(nodes, "t")
         last = await nodes.backup()
-        assert (first.format, last.format) == (LEDGERS_FORMAT, DELETIONS_FORMAT)
         assert set(first.topics[0].packs) < set(last.topics[0].packs)
 
         for generation, expected in (1, ORIGINAL), (2, CORRECTED), (3, CORRECTED):
@@ -155,12 +154,10 @@ async def test_a_deletion_stays_in_later_generations_after_the_ledger_has_forgot
         assert await read(nodes, "copy") == CORRECTED
 
 
-async def test_a_range_is_not_mistaken_for_keys_that_were_erased_before_the_cluster_had_ledgers(tmp_path, monkeypatch):
+async def test_a_range_is_not_mistaken_for_keys_that_were_erased_before_the_cluster_had_ledgers(tmp_path):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", *ORIGINAL.values())
-        with monkeypatch.context() as patch:
-            patch.setattr(save, "LEDGER_MIN_FORMAT", 99)
-            await nodes.backup()
+        await back_up_without_ledgers(nodes)
         await delete(nodes, "t")
         await nodes.backup()
         await nodes.restore("t", "old", 1)
@@ -209,12 +206,6 @@ async def test_a_restored_view_warns_only_if_its_generation_precedes_the_refresh
             await one.catch_up()
             assert await one.rows() == [(0, total)]
             assert ("REFRESH" in str(await one.list_warnings())) == is_outdated
-
-
-async def test_a_view_with_outdated_rows_needs_the_new_format_even_without_its_source(tmp_path):
-    async with cluster(tmp_path, SUMS) as (nodes, one):
-        await correct_event(one)
-        assert (await nodes.backup("v")).format == DELETIONS_FORMAT
 
 
 @pytest.mark.parametrize("is_recorded", [True, False])
@@ -270,18 +261,6 @@ async def test_a_topic_is_not_saved_while_it_hides_records_that_its_ledger_does_
         assert await read(nodes, "copy") == CORRECTED
 
 
-async def test_a_cluster_of_an_older_format_gets_the_remaining_records_but_not_the_ranges(tmp_path, monkeypatch):
-    async with backup_nodes(tmp_path / "new") as nodes, backup_nodes(tmp_path / "old", seed=1) as older:
-        await create(nodes, "t", *ORIGINAL.values())
-        await nodes.backup()
-        await correct(nodes, "t")
-        await nodes.backup()
-        older.backup_storage = nodes.backup_storage
-        monkeypatch.setattr("timesplit.backups.restore.DELETION_MIN_FORMAT", 99)
-        assert "cannot record them" in (await older.restore("t", "t")).notes[0]
-        assert (await read(older, "t"), list_deletions(older, "t")) == (CORRECTED, [])
-
-
 async def test_a_client_that_does_not_know_deletions_gets_no_ledger_that_has_one(tmp_path):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", *ORIGINAL.values())
@@ -292,9 +271,9 @@ async def test_a_client_that_does_not_know_deletions_gets_no_ledger_that_has_one
             await nodes.http("GET", "/topics/t/backup/erasures", after=0)
 
 
-@pytest.mark.evidence
-async def test_the_last_release_reads_a_backup_only_until_it_has_a_deletion(tmp_path):
-    source = export_last_release()
+@pytest.mark.system
+async def test_the_commands_of_release_0_4_bring_back_no_erased_or_deleted_record(tmp_path):
+    source = export_last_release(FORMAT_10_RELEASE)
     environment = {**os.environ, "PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
     async with backup_nodes(tmp_path) as nodes:
 
@@ -305,12 +284,22 @@ async def test_the_last_release_reads_a_backup_only_until_it_has_a_deletion(tmp_
                 subprocess.run, words, cwd=source, env=environment, capture_output=True, text=True, check=False
             )
 
-        await create(nodes, "t", *ORIGINAL.values())
+        await create(nodes, "t", *ORIGINAL.values(), ADA)
+        assert (await run_release("backup")).returncode == 0
         await erase(nodes, "t")
-        await nodes.backup()
-        await run_release("restore", "t", "--as", "old")
-        assert await read(nodes, "old") == ORIGINAL
-        await correct(nodes, "t")
-        assert "Upgrade the client" in (await run_release("backup")).stderr
-        await nodes.backup()
-        assert "has format 5" in (await run_release("restore", "t", "--as", "new")).stderr
+        assert (await run_release("restore", "t", "--as", "erased")).returncode == 0
+        assert await read(nodes, "erased") == ORIGINAL
+
+        # Its next generation would keep the packs that have the deleted records, and know of no deletion.
+        await delete(nodes, "t")
+        before = read_backup(nodes.backup_storage)
+        for words in ("backup",), ("restore", "t", "--as", "deleted"):
+            refused = await run_release(*words)
+            assert (refused.returncode, "Upgrade the client" in refused.stderr) == (1, True)
+        assert (read_backup(nodes.backup_storage), nodes.node(1).topics.find("deleted")) == (before, None)
+
+        # Today's command continues the location, which the old one can then no longer read.
+        await nodes.backup("t")
+        assert "has format 5" in (await run_release("restore", "t", "--as", "deleted")).stderr
+        await nodes.restore("t", "deleted")
+        assert (await read(nodes, "deleted"), find_erased(nodes)) == ({0: "a", 3: "d"}, [])

@@ -57,6 +57,13 @@ def find_erased(nodes):
     return find_key_in_folder(nodes.backup_folder, ADA.encode())
 
 
+async def back_up_without_ledgers(nodes):
+    """Leave a manifest of format 2, as release 0.1.0 wrote it before clusters recorded their erasures."""
+    saved = await nodes.backup()
+    topics = [replace(topic, ledger_ms=None) for topic in saved.topics]
+    commit_backup(nodes.backup_storage, replace(saved, format=2, topics=topics, ledgers={}))
+
+
 async def test_a_mistaken_deletion_is_undone_from_an_earlier_generation(tmp_path):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", "a", "b")
@@ -228,14 +235,15 @@ async def test_a_new_cluster_gets_the_ledger_and_a_warning_even_if_a_pack_missed
 
 
 @pytest.mark.parametrize("configs", [STREAM, {"cleanup.policy": "compact"}], ids=["stream", "table"])
-async def test_erasures_of_a_cluster_without_ledgers_are_inferred(tmp_path, monkeypatch, configs):
-    monkeypatch.setattr(save, "LEDGER_MIN_FORMAT", 99)
+async def test_erasures_from_before_the_cluster_had_ledgers_are_inferred(tmp_path, monkeypatch, configs):
+    fetch_ledgers = save.fetch_ledgers
+    monkeypatch.setattr(save, "fetch_ledgers", lambda *arguments: fetch_ledgers(*arguments)._replace(entries={}))
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", "a", ADA, "b", configs=configs)
-        await nodes.backup()
-        await nodes.backup()
+        await back_up_without_ledgers(nodes)
+        await back_up_without_ledgers(nodes)
         await erase(nodes, "t")
-        assert (await nodes.backup()).format == 2
+        await nodes.backup()
         assert (find_erased(nodes), len(nodes.warnings)) == ([], 1)
         await nodes.restore("t", "copy", 1)
         assert await read(nodes, "copy") == {0: "a", 2: "b"}

@@ -1,9 +1,6 @@
 """Backups, restores and copies of materialized views."""
 
 import asyncio
-import os
-import subprocess
-import sys
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
@@ -12,17 +9,13 @@ from msgspec.structs import replace
 
 from query.materialized.errors import BlockedError, WidenedError
 from sharding.access.interfaces import AclFilter
-from sharding.api.materialized import Tally
-from sharding.backups import service
 from sharding.backups.cut_readings import CutReader
-from sharding.cluster import format_version
 from sharding.errors import InvalidRequestError, InvalidTopicError
 from sharding.topics import materialized_rules
 from store.model.events import TIMESTAMP_MS_MIN, Record
 from tests.query.materialized.definition.test_declarations import WEEK_MS, compute, group, produce
 from tests.query.materialized.steps.test_lookups import NAMES, create_table, look_up
-from tests.support.backup_nodes import backup_nodes
-from tests.support.last_release import FORMAT_7_RELEASE, export_last_release
+from tests.support.backup_nodes import backup_nodes, deny_exact_cuts
 from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.transactions import TransactionalProducer
@@ -154,7 +147,7 @@ async def test_a_chain_that_advances_during_a_backup_is_never_ahead_of_its_sourc
         if has_cuts:
             monkeypatch.setattr(CutReader, "read", read_after_a_step)
         else:
-            monkeypatch.setattr("timesplit.backups.cuts.CUT_MIN_FORMAT", 1_000)
+            deny_exact_cuts(monkeypatch)
             monkeypatch.setattr(SourceTopic, "read_view", read_between_steps)
         monkeypatch.setattr(TopicSaver, "save", save_or_fail)
         await nodes.backup()
@@ -220,29 +213,6 @@ async def test_a_transaction_that_was_open_in_the_source_leaves_its_offsets_unre
         await one.define(ROWS)
         await advance(one, 2_000, (400, 3))
         assert (await one.rows(), await one.list_problems()) == ([(100, 1), (300, 2), (400, 3)], [])
-
-
-@pytest.mark.evidence
-async def test_a_release_of_format_7_saves_and_restores_the_rows_as_an_ordinary_topic(tmp_path):
-    source = export_last_release(FORMAT_7_RELEASE)
-    environment = {**os.environ, "PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
-    async with cluster(tmp_path) as (nodes, one):
-        for verb, *rest in ("backup",), ("restore", "v", "--as", "old"):
-            words = [
-                sys.executable,
-                "-m",
-                "timesplit",
-                verb,
-                nodes.backup_folder,
-                *rest,
-                "--http",
-                nodes.addresses[1][1],
-            ]
-            await asyncio.to_thread(subprocess.run, words, cwd=source, env=environment, check=True)
-        await nodes.backup()
-        await nodes.restore("v", "new")
-        assert await one.rows(name="old") == await one.rows(name="new") == [(100, 1)]
-        assert [*one.node.materialized.list_definitions()] == ["new", "v"]
 
 
 async def test_copies_under_other_names_continue_together(tmp_path):
@@ -394,7 +364,7 @@ async def test_a_declared_source_keeps_its_history_limit_and_a_fraction_still_wi
             await compute(one, name="w")
 
 
-async def test_a_restore_bounds_the_missed_ranges_and_stores_nothing_of_a_newer_format(tmp_path, monkeypatch):
+async def test_a_restore_bounds_the_missed_ranges_and_the_window_shifts(tmp_path):
     async with cluster(tmp_path, SUMS) as (_, one):
         await advance(one, 2_000, (200, 1))
         saved = await one.node.backups.read_view("v")
@@ -409,13 +379,12 @@ async def test_a_restore_bounds_the_missed_ranges_and_stores_nothing_of_a_newer_
         for at, ranges in enumerate([[(2 * n, 2 * n + 1) for n in range(65)], [(0, 1 << 63)], [(5, 6), (1, 2)]]):
             with pytest.raises(InvalidRequestError, match="invalid"):
                 await load(f"invalid{at}", missed_ranges=tuple(ranges))
+        await one.create_source("shifted", partitions=1, configs={"restoring": "true"})
+        for shifts_ms in {"began": 1 << 62}, {"x" * (1 << 17): 0}:
+            invalid = replace(saved, query=replace(saved.query, window_shifts_ms=shifts_ms))
+            with pytest.raises(InvalidRequestError, match="invalid"):
+                await one.node.backups.load_view("shifted", invalid, "")
         assert await load("new") == (True, ((START_MS, START_MS + 1_000),))
-        monkeypatch.setattr(service, "ZONE_MIN_FORMAT", 99)
-        monkeypatch.setattr(format_version, "FORMAT_WAIT_S", 0)
-        assert await load("old") == (False, ())
-        for name, value in ("incomplete", Tally(0, 1, 2)), ("resumed_offsets", (1, 0)):
-            with pytest.raises(InvalidRequestError, match="upgraded"):
-                await load(name, **{name: value})
 
 
 async def test_a_view_that_is_restored_alone_is_marked_for_the_deletions_since_its_backup(tmp_path):
@@ -436,3 +405,18 @@ async def test_the_advice_of_a_restore_has_the_options_of_the_view(tmp_path):
         await one.define(SUMS, "v WITH ('delay.ms' = '5', 'lookup.wait' = 'false')")
         await nodes.backup()
         assert "WITH ('delay.ms' = '5', 'lookup.wait' = 'false') AS" in (await roll_back(nodes, "vt"))["v"]
+
+
+async def test_a_restored_view_keeps_waiting_for_the_watermark_of_its_lookup_table(tmp_path):
+    joined = 'SELECT t._ts, z.n FROM t JOIN "z.__latest" z USING (s)'
+    async with cluster(tmp_path) as (nodes, one):
+        await one.create_source("z")
+        await one.define(joined, "w WITH ('lookup.wait' = 'watermark')")
+        await nodes.backup()
+        await roll_back(nodes, "w")
+        await one.define(joined, "w")
+        await advance(one, 2_000, (1_100, 0), names="w")
+        await one.write((0, 7), topic="z")
+        await one.close_before(2_000, "z")
+        await one.catch_up("w")
+        assert await one.rows(name="w") == [(100, 7), (1_100, 7)]
