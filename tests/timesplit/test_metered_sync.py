@@ -1,15 +1,11 @@
 """`sync_metered` between processes."""
 
-import pytest
-
 import timesplit
 from gateway.http.settings import HttpSettings
 from sharding.shards.source_holds import RETRY_MS
 from sharding.sync.heartbeat_combiner import ROUND_S
-from tests.support.last_release import FORMAT_7_RELEASE, ROOT, export_last_release, use_source
 from tests.support.polling import wait_until
-from tests.support.server_cluster import ProcessCluster
-from tests.support.sync_processes import PASSWORD, SOURCE, TOPIC, USER, ApiClient, start_cloud
+from tests.support.sync_processes import PASSWORD, SOURCE, TOPIC, USER, start_cloud
 from tests.support.tcp_relay import TcpRelay
 from timesplit.assembly.uplink.https_client import METERED_IDLE_S
 from timesplit.observability.source_metrics import OVERDUE_MS
@@ -40,28 +36,3 @@ def test_a_heartbeat_for_all_partitions_is_small_with_tls_and_a_login(tmp_path, 
         login = {"user": USER, "password": PASSWORD, "ca_file": cloud.authority.ca}
         sync = database.sync(f"https://{relay.address}", topics=TOPIC, source=SOURCE, **login)
         wait_until(is_small, what="only the roster's digest is sent")
-
-
-@pytest.mark.evidence
-def test_a_metered_edge_delivers_to_a_release_of_format_7_and_warns_until_that_is_upgraded(tmp_path):
-    def deliver():
-        with timesplit.open(tmp_path / "edge", settings=METERED) as database:
-            database.create_topic(TOPIC, exist_ok=True)
-            sync = database.sync(f"http://{node.http}", topics=TOPIC, source=SOURCE)
-            sync.wait(30)
-            database.insert(TOPIC, {"n": 1})
-            sync.wait(30)
-            return sync.status()[TOPIC].channels[0].warning
-
-    with ProcessCluster(tmp_path, count=1) as cluster:
-        use_source(node := cluster.nodes[1], export_last_release(FORMAT_7_RELEASE))
-        cluster.start()
-        with ApiClient(f"http://{node.http}") as api:
-            api.call("POST", "/topics", {"name": TOPIC})
-            # The reopened edge begins with a combined heartbeat.
-            assert all("before 0.2" in deliver() for _ in range(2))
-            assert api.call("GET", f"/topics/{TOPIC}/sources")["sources"][0]["delivered_count"] == 2
-        assert node.stop() == 0
-        use_source(node, ROOT)
-        node.start()
-        wait_until(lambda: not deliver(), what="the warning ends")

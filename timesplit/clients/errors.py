@@ -7,6 +7,10 @@ class NotConnectedError(NodeUnreachableError):
     """No connection to a node could be opened, so the request was certainly not sent."""
 
 
+class OldFormatError(TimesplitError):
+    """A node's cluster uses a data format that is too old for the clients of this release."""
+
+
 class RetriesExhaustedError(TimesplitError):
     """A request failed and will not be retried, usually because the retry timeout has expired."""
 
@@ -26,7 +30,7 @@ class TopicError(BackupError):
 def end_sentence(message: object) -> str:
     """Return a message with final punctuation, so that another sentence can follow it.
 
-    Messages from the operating system and from nodes of older releases do not end with a period.
+    Messages from the operating system do not end with a period.
     """
     text = str(message).rstrip()
     return text if text.endswith((".", "?", "!")) else f"{text}."

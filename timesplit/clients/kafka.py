@@ -235,7 +235,7 @@ class KafkaCluster:
     def fetch_source_configs(
         self, partition: TopicPartition, key: str = source_configs.REQUEST
     ) -> Mapping[str, str | None]:
-        """Return a topic's `source_configs` from a partition's leader. A node of an older release returns none."""
+        """Return a topic's `source_configs` from a partition's leader."""
         what = f"describing topic {partition[0]}"
         resource = DescribeConfigsResource(TOPIC_RESOURCE, partition[0], [key])
 

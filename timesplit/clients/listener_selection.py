@@ -30,7 +30,7 @@ def select_servers(nodes: Iterable[Mapping[str, object]], credentials: Credentia
         given = [one.strip() for one in credentials.servers.split(",") if one.strip()]
         return Servers(given, configured or SecurityProtocol.PLAINTEXT, credentials)
     live = [node for node in nodes if node["is_live"]]
-    listeners = [cast("Mapping[str, str]", node.get("listeners", {})) for node in live]
+    listeners = [cast("Mapping[str, str]", node["listeners"]) for node in live]
     if configured is not None:
         candidates: Sequence[SecurityProtocol] = (configured,)
     elif credentials.user:

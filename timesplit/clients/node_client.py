@@ -14,6 +14,7 @@ from store.model.name_suggestions import find_closest_name
 
 from ..errors import NodeUnreachableError, TimesplitError
 from .errors import end_sentence
+from .format_check import FormatCheckingClient
 from .http_api import API, Body, HttpClient, ProblemError, StreamingResponse
 from .node_address import NodeTarget
 from .retry import call_with_retry
@@ -49,7 +50,10 @@ def make_path(*parts: str) -> str:
 
 
 class NodeClient:
-    """A JSON client for the HTTP API of one node. Raises SettingsError for an invalid address or credentials."""
+    """A JSON client for the HTTP API of one node. Raises SettingsError for an invalid address or credentials.
+
+    Its first request can also raise OldFormatError, which is no ClientError, so no caller takes it for a rejection.
+    """
 
     prefix: ClassVar[str] = API
     timeout_s: ClassVar[float] = RESPONSE_TIMEOUT_S
@@ -60,7 +64,7 @@ class NodeClient:
         self._client = self._make_client(address.url)
 
     def _make_client(self, url: str) -> HttpClient:
-        return HttpClient(url, self.timeout_s, self.credentials, keeps_connection=self.keeps_connection)
+        return FormatCheckingClient(url, self.timeout_s, self.credentials, keeps_connection=self.keeps_connection)
 
     def request(self, method: str, path: str, *, query: Mapping[str, str] | None = None, body: object = None) -> object:
         """Send a request and return the decoded JSON response, or None if it is empty. Raises ClientError."""

@@ -8,6 +8,7 @@ import msgspec
 
 from ..errors import LoginError, NodeUnreachableError, SettingsError
 from .errors import NotConnectedError, end_sentence
+from .format_check import FormatCheckingClient
 from .http_api import HttpClient, ProblemError
 
 PROBE_TIMEOUT_S: Final = 5.0
@@ -26,7 +27,7 @@ class _Liveness(msgspec.Struct):
 class NodeRotation:
     """Thread-safe without a lock: at worst, a race makes a request try a failed node once more."""
 
-    def __init__(self, clients: Sequence[HttpClient]) -> None:
+    def __init__(self, clients: Sequence[FormatCheckingClient]) -> None:
         """Find the first node that responds, whose cluster the others must belong to.
 
         Raises NotConnectedError, LoginError, or SettingsError if there are no clients.
@@ -40,7 +41,7 @@ class NodeRotation:
         self._cluster_id: str | None = None
         self.call(lambda _client: None, is_repeatable=True)
 
-    def call(self, send: Callable[[HttpClient], T], *, is_repeatable: bool) -> T:
+    def call(self, send: Callable[[FormatCheckingClient], T], *, is_repeatable: bool) -> T:
         """Call `send` with the current node's client, and after a failure with each other one, if that is safe.
 
         Raises the errors of `send`. NotConnectedError means that no node has received the request.
@@ -69,10 +70,6 @@ class NodeRotation:
         if len(unsent_errors) == 1:
             raise unsent_errors[0]
         raise NotConnectedError(" ".join(map(end_sentence, unsent_errors))) from unsent_errors[0]
-
-    def advance(self) -> None:
-        """Send further requests to the next node."""
-        self._leave(self._current)
 
     def _leave(self, index: int) -> None:
         if len(self._clients) > 1 and self._current == index:

@@ -105,16 +105,10 @@ def adopt(address: NodeTarget, *, accept_data_loss: bool, delete_unknown: bool, 
         raise ClientError("The cluster has no conflict over its object store, so there is nothing to adopt.")
     found = client.request_object("GET", f"{PATH}/adoption")
     preview = AdoptionPreview(*msgspec.convert([found[name] for name in AdoptionPreview._fields], list[int]))
-    can_keep = "keeps_unknown" in found
-    if preview.unknown_count and not can_keep and not delete_unknown:
-        raise ClientError(
-            f"The node's release would delete {_count_objects(preview.unknown_count)} that it does not know. Upgrade"
-            " the cluster first, or add --delete-unknown."
-        )
     click.echo(_describe_adoption(status, preview, deletes_unknown=delete_unknown), err=is_json)
     if not accept_data_loss:
         _confirm_adoption(status, has_losses=delete_unknown or preview.missing_count > 0)
-    client.request("POST", f"{PATH}/adoption", query={"unknown": "delete"} if delete_unknown and can_keep else None)
+    client.request("POST", f"{PATH}/adoption", query={"unknown": "delete"} if delete_unknown else None)
     if is_json:
         show_json(found)
     else:

@@ -38,7 +38,7 @@ def show_summary(description: Row, second_copy: SecondCopy | None) -> None:
         "partitions": f"{description['partitions']}, with replication factor {description['replication_factor']}",
         "records": _format_record_count(description["offsets"]),
         "attributes": _format_attributes(description),
-        "indexes": _join_names(cast("Sequence[str]", description.get("indexes", ()))),
+        "indexes": _join_names(cast("Sequence[str]", description["indexes"])),
         "record retention": properties.get("record retention"),
     }
     if has_event_time:
@@ -68,7 +68,7 @@ def show_all(description: Row, second_copy: SecondCopy | None) -> None:
 
 def show_script_table(description: Row, second_copy: SecondCopy | None) -> None:
     """Print the table that goes into a pipe. Scripts read it, so its rows and their order must not change."""
-    retention = cast("Row", description.get("retention", {}))
+    retention = cast("Row", description["retention"])
     limits = format_retention(retention, is_stream=False)
     show_properties(_collect_properties(description, second_copy) | limits, ("configs", "declarations", "reason"))
     # The exceptions to a stream's limits would change the table's values, so they go to standard error.
@@ -83,7 +83,7 @@ def show_notices(description: Row, second_copy: SecondCopy | None) -> None:
     mirror = cast("Row", description.get("mirror") or {})
     if problem := mirror.get("problem"):
         show_warnings([f"The {_name_copy(description)} has stopped. {problem}"])
-    retention = cast("Row", description.get("retention", {}))
+    retention = cast("Row", description["retention"])
     if pending := retention.get("pending_deletion"):
         show_warnings([str(cast("Row", pending)["message"])])
     deduplication = cast("Row", description.get("deduplication", {}))
@@ -171,7 +171,7 @@ def _format_record_count(offsets: object) -> str:
 
 
 def _format_attributes(description: Row) -> str:
-    columns = cast("Mapping[str, str]", description.get("columns") or description["schema"] or {})
+    columns = cast("Mapping[str, str]", description["columns"])
     return _join_names([f"{name} ({kind})" for name, kind in columns.items()])
 
 

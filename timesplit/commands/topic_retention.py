@@ -20,14 +20,12 @@ NEWEST_SPLIT_NOTE: Final = ", except for the newest split (set the time limit ag
 
 
 def format_retention(retention: Row, *, is_stream: bool) -> dict[str, str]:
-    """Describe the limits that are in force. A node of an older release reports none."""
+    """Describe the limits that are in force."""
     limits = {
         name: RetentionLimits(cast("int", limit["age_ms"]), cast("int", limit["size_bytes"]))
         for name in LIMIT_NAMES
         if (limit := cast("Row | None", retention.get(name)))
     }
-    if not limits:
-        return {}
     history = str(limits["history"])
     if "next_history" in limits:
         history += f"; from {format_timestamp(cast('int', retention['next_history_ms']))}, {limits['next_history']}"

@@ -26,24 +26,23 @@ def command(topic: str, address: NodeTarget, *, is_json: bool) -> None:
         *({"what": what, **end} for what, end in ends.items() if end is not None),
     ]
     columns = ["what", "partition", "client_id", "last_ms"]
-    # Nodes of the previous release do not report these.
-    blockers = [{"what": what, **cast("Row", found[what])} for what in ("transaction", "aborted") if found.get(what)]
+    blockers = [{"what": what, **cast("Row", found[what])} for what in ("transaction", "aborted") if found[what]]
     if blockers:
         rows += blockers
         columns.append("transactional_id")
-    if (recovery := cast("Row | None", found.get("recovery"))) is not None:
+    if (recovery := cast("Row | None", found["recovery"])) is not None:
         rows.append({"what": "recovery", **recovery})
         columns += ["cause", "remaining_ms"]
-    if (source := found.get("source")) is not None:
+    if (source := found["source"]) is not None:
         rows.append({"what": "source", "source": source})
         columns.append("source")
-    if found.get("is_leased"):
+    if found["is_leased"]:
         rows.append({"what": "load"})
     show_table(rows, columns)
     if found["watermark"] is None:
         click.echo(f"{topic} has no watermark yet.", err=True)
     # A node that gives no reason has no advice either.
-    if reason := found.get("reason"):
+    if reason := found["reason"]:
         click.echo(add_connection_options(str(reason)), err=True)
         if advice := client.request_object("GET", make_path("topics", topic, "lateness"))["advice"]:
             click.echo(add_connection_options(str(advice)), err=True)

@@ -39,7 +39,7 @@ def convert_numpy(value: np.ndarray[Any, Any] | np.generic) -> object:
     if isinstance(value, np.timedelta64):
         return _convert_duration(value)
     if type(value) is np.ndarray and _is_contiguous_time_array(value):
-        # As in release 0.3, a day in such an array is stored as midnight, and a day in any other array as a date.
+        # A day in such an array is stored as midnight, and a day in any other array as a date.
         return list(value)
     return _unpack(value)
 

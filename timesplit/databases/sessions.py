@@ -15,7 +15,7 @@ class SessionTokens:
         self._tokens: dict[str, str] = {}
 
     def update(self, topic: str, as_of: str | None) -> None:
-        """Merge a response's as-of token into the topic's token. Nodes of the previous release send none."""
+        """Merge a response's as-of token into the topic's token. Not every response has one."""
         if not as_of:
             return
         with FORK_LOCK:  # A forked child may use the database, and could inherit any other lock while it is held.

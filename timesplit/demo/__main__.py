@@ -71,8 +71,7 @@ class Demo:
         self._http, self._postgres = nodes[0].http, nodes[0].postgres
         self.replicas = min(REPLICAS_MAX, len(nodes))
         self.clients = cycle(
-            httpx.Client(base_url=f"http://{node.http}/api/v1", timeout=HTTP_DEADLINE_S, follow_redirects=True)
-            for node in nodes
+            httpx.Client(base_url=f"http://{node.http}/api/v1", timeout=HTTP_DEADLINE_S) for node in nodes
         )
 
     def create_topics(self) -> None:

@@ -98,7 +98,7 @@ def _follows_kafka(here: MirroredOffset, kafka: Commit, group: GroupFacts) -> bo
     if group.is_deleted_here or here.origin.has_conflict:
         return False
     if here.origin.writer is OffsetWriter.UNKNOWN:
-        # This is the rule of release 0.3. A group that is ahead here and inactive in Kafka has probably moved.
+        # Release 0.3 recorded no origins. A group that is ahead here and inactive in Kafka has probably moved.
         return here.offset <= kafka.offset or group.has_members_in_kafka
     return here.origin.writer is OffsetWriter.MIRROR
 

@@ -97,10 +97,6 @@ class Site:
             return msgspec.convert(call_with_retry(self.url, attempt, (RetriableError,), timeout_s=timeout_s), kind)
         except RetriesExhaustedError as error:
             raise RetriableError(str(error)) from error
-        except ClientError as error:
-            if get_status(error) == HTTPStatus.NOT_FOUND:
-                raise ClientError(f"The node at {self.url} has no support for standbys. Upgrade it.") from error
-            raise
 
     @contextmanager
     def _translate_errors(self) -> Generator[None]:

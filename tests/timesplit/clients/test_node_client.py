@@ -14,7 +14,7 @@ from tests.support.certificates import Authority
 from timesplit.clients.credentials import Credentials
 from timesplit.clients.http_api import HttpClient
 from timesplit.clients.node_address import NodeTarget
-from timesplit.clients.node_client import ClientError, NodeClient
+from timesplit.clients.node_client import ClientError, NodeClient, RetriableError
 from timesplit.errors import SettingsError, TimesplitError
 
 
@@ -24,7 +24,9 @@ class FakeNodeHandler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"] or 0))
         name = self.path.removeprefix("/api/v1/").partition("?")[0]
-        if name == "whole":
+        if name == "cluster":
+            self.respond(200, b'{"format":11,"nodes":[]}', {})
+        elif name == "whole":
             self.respond(200, body + self.path.encode(), {})
         elif name == "cut":
             self.respond(200, b"[1", {"Content-Length": "9"})
@@ -32,8 +34,6 @@ class FakeNodeHandler(BaseHTTPRequestHandler):
             self.respond(200, b"9\r\n[1", {"Transfer-Encoding": "chunked"})
         elif name == "moved":
             self.respond(307, b"", {"Location": f"http://{self.headers['Host']}/api/v1/whole?asked=twice"})
-        elif name == "round":
-            self.respond(307, b"", {"Location": f"http://{self.headers['Host']}{self.path}"})
 
     do_GET = do_POST  # noqa: N815 - the base class requires this name
 
@@ -50,7 +50,7 @@ class FakeNodeHandler(BaseHTTPRequestHandler):
 @pytest.fixture
 def client() -> Iterator[NodeClient]:
     with ThreadingHTTPServer(("127.0.0.1", 0), FakeNodeHandler) as server:
-        thread = threading.Thread(target=server.serve_forever)
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         yield NodeClient(NodeTarget(f"127.0.0.1:{server.server_port}"))
         server.shutdown()
@@ -62,11 +62,11 @@ def send_request(client: NodeClient, path: str, body: object = None) -> bytes:
         return response.read()
 
 
-def test_a_request_follows_a_limited_number_of_redirects(client: NodeClient) -> None:
+def test_a_redirect_is_reported_and_not_followed(client: NodeClient) -> None:
     assert send_request(client, "/whole", {"x": 1}) == b'{"x":1}/api/v1/whole?a=b+c'
-    assert send_request(client, "/moved", {"x": 1}) == b'{"x":1}/api/v1/whole?asked=twice'
-    with pytest.raises(ClientError, match="redirected 5 times"):
-        send_request(client, "/round")
+    with pytest.raises(ClientError, match=r"redirects the request to http://.*/api/v1/whole,") as raised:
+        send_request(client, "/moved", {"x": 1})
+    assert not isinstance(raised.value, RetriableError)
 
 
 @pytest.mark.parametrize("path", ["/cut", "/cut-in-pieces", "/nothing"])

@@ -29,7 +29,7 @@ def test_the_floor_is_the_earliest_unsent_time_that_is_not_late(monkeypatch, las
 
 
 def test_a_cluster_without_leases_is_asked_once():
-    errors = [PolicyViolationError("Upgrade.")]
+    errors = [PolicyViolationError("Rejected.")]
 
     def set_lease(_lease_id, _floor_ms):
         raise errors.pop()
@@ -37,4 +37,4 @@ def test_a_cluster_without_leases_is_asked_once():
     lease = WatermarkLease(set_lease, "id")
     lease.acquire(PARTS)
     lease.release()
-    assert lease.failure == "Upgrade."
+    assert lease.failure == "Rejected."

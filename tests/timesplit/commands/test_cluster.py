@@ -60,9 +60,8 @@ def find_row(output, first_word):
 
 
 def test_the_list_shows_load_disk_rack_state_and_moves(run, api, balancer):
-    assert "load" not in run().out, "a node of an older release has no partition manager to query"
     found = anyio.run(api.node.cluster.describe)
-    node = replace(found.nodes[0], format_known=7, address=replace(found.nodes[0].address, rack="zone-a"))
+    node = replace(found.nodes[0], address=replace(found.nodes[0].address, rack="zone-a"))
     api.node.described = replace(found, nodes=[node, replace(node, address=replace(node.address, node_id=8))])
     balancer.change_node(7, is_draining=True)
     shown = run().out

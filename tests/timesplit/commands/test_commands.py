@@ -20,6 +20,7 @@ from confluent_kafka import Consumer, TopicPartition
 from sharding.topics.partitioner import partition_for_key
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
+from tests.timesplit.commands.test_erase_warnings import FINISHED_ERASURE
 from timesplit.cli import COMMANDS, main
 from timesplit.clients.node_client import NodeClient
 from timesplit.commands.cluster import _describe_format
@@ -434,7 +435,8 @@ def test_watermark_shows_the_clients_and_holds_that_affect_it(
         "reason",
     }
     ahead = {"partition": 1, "client_id": "\x1b[2J", "last_ms": T0 + 1000}
-    found = {"tick": 1, "watermark": T0, "cut": [1], "late_count": 0, "ahead": ahead, "held_by": None}
+    found = {"tick": 1, "watermark": T0, "cut": [1], "late_count": 0, "ahead": ahead, "is_leased": False}
+    found |= dict.fromkeys(("held_by", "transaction", "aborted", "recovery", "source", "reason"))
     monkeypatch.setattr(NodeClient, "request_object", lambda *_, **__: found)
     assert [line.split(maxsplit=3) for line in alone("watermark", "trades").out.splitlines()] == [
         ["what", "partition", "client_id", "last_ms"],
@@ -754,13 +756,13 @@ def test_a_closed_pipe_ends_the_command_quietly(served: NodeProcess) -> None:
 @pytest.mark.parametrize(
     ("known", "message"),
     [
-        ({1: 3, 2: 3}, "Data format 3"),
-        ({1: 4, 2: 3}, "Data format 3. Format 4 will be used once node 2 supports it."),
-        ({1: 3, 2: 4, 3: 3}, "Data format 3. Format 4 will be used once nodes 1, 3 support it."),
+        ({1: 11, 2: 11}, "Data format 11"),
+        ({1: 12, 2: 11}, "Data format 11. Format 12 will be used once node 2 supports it."),
+        ({1: 11, 2: 12, 3: 11}, "Data format 11. Format 12 will be used once nodes 1, 3 support it."),
     ],
 )
 def test_cluster_names_the_nodes_that_delay_a_new_data_format(known: dict[int, int], message: str) -> None:
-    assert _describe_format(3, [{"node_id": one, "format_known": number} for one, number in known.items()]) == message
+    assert _describe_format(11, [{"node_id": one, "format_known": number} for one, number in known.items()]) == message
 
 
 def test_the_disks_are_described(run: Run) -> None:
@@ -785,7 +787,7 @@ def test_run_retention_is_shown_if_it_differs_from_log_retention(run: Run, monke
         ("b", "log", "kept 1 day"),
     ]
     held = [{"topic": topic, "kind": kind, "why": "retained", "bytes": 1, "kept": kept} for topic, kind, kept in rows]
-    node = {"node_id": 1, "folder": "d", "state": "roomy", "total_bytes": 9, "free_bytes": 9, "reserve_bytes": 1}
+    node = {"node_id": 1, "folder": "d", "verdict": "It is roomy.", "total_bytes": 9, "free_bytes": 9}
     monkeypatch.setattr(NodeClient, "request_object", lambda *_: {"nodes": [{**node, "held": held}]})
     output = run("cluster", "disk").out
     assert "kept 7 days; runs kept 1 hour\n" in output
@@ -797,7 +799,7 @@ def test_disk_usage_knows_tiered_topics_and_the_remote_cache(run: Run, monkeypat
         {"topic": "a", "kind": "log", "why": "unpacked", "bytes": 1, "kept": "kept 1 day", "is_tiered": True},
         {"topic": "(node)", "kind": "pack", "why": "cached", "bytes": 7, "kept": ""},
     ]
-    node = {"node_id": 1, "folder": "d", "state": "roomy", "total_bytes": 9, "free_bytes": 9, "reserve_bytes": 1}
+    node = {"node_id": 1, "folder": "d", "verdict": "It is roomy.", "total_bytes": 9, "free_bytes": 9}
     monkeypatch.setattr(NodeClient, "request_object", lambda *_: {"nodes": [{**node, "held": held}]})
     output = " ".join(run("cluster", "disk").out.split())
     assert "packs runs remote_cache" in output
@@ -807,7 +809,7 @@ def test_disk_usage_knows_tiered_topics_and_the_remote_cache(run: Run, monkeypat
 
 def test_erase_names_the_nodes_that_it_could_not_reach(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     nodes = [{"node_id": one, "is_live": one != 47, "found": 0, "left": []} for one in (1, 47)]
-    response = {"id": "00", "ids": ["00"], "is_over": True, "nodes": nodes, "erasures": []}
+    response = FINISHED_ERASURE | {"nodes": nodes, "erasures": []}
     monkeypatch.setattr(NodeClient, "request_object", lambda *_, **__: response)
     done = run("erase", "people", "--key", "ada")
     assert done.code == 0
@@ -816,14 +818,7 @@ def test_erase_names_the_nodes_that_it_could_not_reach(run: Run, monkeypatch: py
 
 
 def test_erase_fails_if_some_keys_were_not_searched(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    response = {
-        "id": "00",
-        "ids": ["00"],
-        "is_over": True,
-        "nodes": [],
-        "erasures": [],
-        "warning": "The bucket is away.",
-    }
+    response = FINISHED_ERASURE | {"erasures": [], "warning": "The bucket is away."}
     monkeypatch.setattr(NodeClient, "request_object", lambda *_, **__: response)
     for options in ([], ["--no-wait"], ["--json"]):
         done = run("erase", "people", "--key", "ada", *options)

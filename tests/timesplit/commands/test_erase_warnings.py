@@ -7,6 +7,16 @@ from click.testing import CliRunner
 
 from timesplit.commands import erase
 
+FINISHED_ERASURE = {
+    "id": "1",
+    "ids": ["1"],
+    "is_over": True,
+    "nodes": [],
+    "lagging_sources": [],
+    "versioned_objects": [],
+    "unknown_object_count": 0,
+    "unsearched_file_count": 0,
+}
 VIEW = {"name": "sums", "is_covered": True, "is_origin_known": True, "is_synced": False}
 
 
@@ -26,19 +36,11 @@ VIEW = {"name": "sums", "is_covered": True, "is_origin_known": True, "is_synced"
 )
 def test_a_warning_is_printed_only_when_it_applies(fields, fact, code):
     def run(**fields):
-        erasure = {"id": "1", "is_over": True, "nodes": [{"node_id": 1, "is_live": True, "found": 1, "left": []}]}
+        erasure = FINISHED_ERASURE | {"nodes": [{"node_id": 1, "is_live": True, "found": 1, "left": []}]}
         with patch.object(erase, "RetryingClient") as client:
-            client().request_object.side_effect = [erasure | {"ids": ["1"]} | fields, {"erasures": [erasure]}]
+            client().request_object.side_effect = [erasure | fields, {"erasures": [erasure | fields]}]
             done = CliRunner().invoke(erase.command, ["visits", "--key", "ada"], standalone_mode=False)
         assert "timesplit backup LOCATION --forget TOPIC_ID" in done.output
         return fact in done.output, done.return_value
 
     assert (run(), run(**fields)) == ((False, 0), (True, code))
-
-
-@pytest.mark.parametrize(("option", "code"), [("--key", 1), ("--key-file", 0)])
-def test_a_text_key_fails_on_a_node_that_does_not_search_encoded_keys(option, code):
-    with patch.object(erase, "RetryingClient") as client:
-        client().request_object.return_value = {"id": "1", "is_over": True, "nodes": [], "erasures": []}
-        done = CliRunner().invoke(erase.command, ["visits", option, "-"], input="ada", standalone_mode=False)
-    assert (done.return_value, "upgraded node" in done.output) == (code, bool(code))

@@ -353,14 +353,14 @@ def test_records_behind_the_watermark_are_counted_by_a_load_and_an_upload(node, 
     assert (uploaded["late_count"], "--include-late" in uploaded["warnings"][0]) == (3, True)
 
 
-def test_a_node_without_leases_loads_with_a_warning_and_checks_the_order(node, timesplit, tmp_path, monkeypatch):
+def test_a_load_whose_lease_is_rejected_gives_a_warning_and_checks_the_order(node, timesplit, tmp_path, monkeypatch):
     monkeypatch.setattr(lateness, "make_path", lambda *parts: make_path(*parts).replace("leases", "unknown"))
     create(node, "unleased", partitions=3, late_policy="reject", lateness_ms=1_000)
     rows = [(T0 + n * 60_000, f"k{n}", n) for n in range(30)]
     failed = timesplit("load", "unleased", write(tmp_path / "a.csv", *rows[1:], rows[0]), "--key", "key")
     assert ("a.csv: line 31:" in failed.err, "sort" in failed.err, numbers(node, "unleased")) == (True, True, [])
     loaded = timesplit("load", "unleased", write(tmp_path / "a.csv", *rows), "--key", "key")
-    assert (loaded.code, "could not be held" in loaded.err, "upgraded" in loaded.err) == (0, True, True)
+    assert (loaded.code, "could not be held" in loaded.err, "NOT_FOUND" in loaded.err) == (0, True, True)
     create(node, "unleased-late", idle_ms=10)
     timesplit("load", "unleased-late", path := write(tmp_path / "b.csv", rows[0]))
     count_late(node, "unleased-late", T0)

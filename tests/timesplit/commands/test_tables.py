@@ -2,11 +2,8 @@
 
 import pytest
 
-from timesplit.clients.node_address import NodeTarget
-from timesplit.clients.node_client import NodeClient
 from timesplit.commands import tables
-from timesplit.commands.events import fetch_attributes
-from timesplit.commands.splits import describe_blocker, describe_progress, format_state
+from timesplit.commands.splits import describe_blocker, describe_progress
 from timesplit.commands.tables import fit_columns, show_fields, show_properties, show_table
 
 T0 = 1_700_000_000_123
@@ -65,16 +62,6 @@ def test_a_seal_names_the_transaction_that_it_waits_for() -> None:
     assert describe_blocker([{"state": "sealing", "end_offsets": [9, 7]}, {"state": "open"}], transaction) == ""
     assert describe_blocker([{"state": "sealing", "end_offsets": [9]}], transaction) == ""
     assert describe_blocker([{"state": "open"}], None) == ""
-
-
-def test_responses_of_the_previous_release_are_understood(monkeypatch: pytest.MonkeyPatch) -> None:
-    """During a rolling upgrade, a command may connect to a node of either release."""
-    topic: dict[str, object] = {"schema": {"x": "long"}}
-    monkeypatch.setattr(NodeClient, "request_object", lambda *_: topic)
-    assert fetch_attributes(NodeClient(NodeTarget("127.0.0.1:1")), "t") == {"x": "long"}
-    topic["schema"] = None
-    assert fetch_attributes(NodeClient(NodeTarget("127.0.0.1:1")), "t") == {}
-    assert format_state({"state": "historic"}) == "historic"
 
 
 def test_precise_times_are_shown_with_every_digit() -> None:

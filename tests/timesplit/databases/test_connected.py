@@ -1,4 +1,4 @@
-"""Behaviour specific to `timesplit.connect`: unreachable nodes, retries, redirects and request sizes."""
+"""Behaviour specific to `timesplit.connect`: unreachable nodes, retries and request sizes."""
 
 import json
 import threading
@@ -18,6 +18,8 @@ from timesplit.databases.http_records import BODY_BYTES_MAX, encode_bodies
 from timesplit.errors import InsertError, NodeRefusedError, NodeUnreachableError, SettingsError, UnknownTopicError
 
 LIVE = (200, {}, b'{"status":"live"}')
+CLUSTER = (200, {}, b'{"format":11,"nodes":[]}')
+GREETING = LIVE, CLUSTER
 NO_WATERMARK = (200, {}, b'{"watermark":null}')
 Response = tuple[int, dict[str, str], bytes]
 
@@ -79,27 +81,22 @@ def test_a_server_that_is_not_a_node_is_reported_with_its_response() -> None:
 
 def test_a_throttled_request_is_retried() -> None:
     busy = problem(429, "THROTTLING_QUOTA_EXCEEDED")
-    with scripted_server(LIVE, busy, busy, (200, {}, b'{"topics":[]}')) as (url, requests):
+    with scripted_server(*GREETING, busy, busy, (200, {}, b'{"topics":[]}')) as (url, requests):
         assert timesplit.connect(url).topics() == []
-    assert requests[1:] == ["GET /api/v1/topics"] * 3
-
-
-def test_a_redirect_repeats_the_request_on_the_other_node() -> None:
-    with scripted_server((204, {}, b"")) as (other, redirected_requests):
-        named = {"Location": f"{other}/api/v1/topics/t/splits/seal?watermark=5"}
-        with scripted_server(LIVE, (307, named, b"{}")) as (url, _):
-            assert timesplit.connect(url).seal("t", watermark=5) is None
-    assert redirected_requests == ["POST /api/v1/topics/t/splits/seal?watermark=5"]
+    assert requests[2:] == ["GET /api/v1/topics"] * 3
 
 
 def test_a_truncated_response_is_an_error() -> None:
     cut = (200, {"Content-Length": "100"}, b'{"topics":[]}')
-    with scripted_server(LIVE, cut) as (url, _), pytest.raises(NodeUnreachableError, match="complete response"):
+    with (
+        scripted_server(*GREETING, cut) as (url, _),
+        pytest.raises(NodeUnreachableError, match="complete response"),
+    ):
         timesplit.connect(url).topics()
 
 
 def test_errors_without_an_embedded_equivalent_keep_their_code_and_message() -> None:
-    with scripted_server(LIVE, problem(503, "NOT_LEADER_OR_FOLLOWER"), problem(404, "NOT_FOUND")) as (url, _):
+    with scripted_server(*GREETING, problem(503, "NOT_LEADER_OR_FOLLOWER"), problem(404, "NOT_FOUND")) as (url, _):
         database = timesplit.connect(url)
         with pytest.raises(NodeRefusedError, match="NOT_LEADER_OR_FOLLOWER: so it is"):
             database.topics()
@@ -111,9 +108,12 @@ def test_a_partly_failed_insert_reports_which_records_were_stored() -> None:
     positions = [{"partition": 0, "offset": 7}]
     responses = (200, {}, json.dumps({"records": positions}).encode()), problem(507, "KAFKA_STORAGE_ERROR")
     large = {"x": "x" * (BODY_BYTES_MAX // 2 + 1)}
-    with scripted_server(LIVE, NO_WATERMARK, *responses) as (url, requests), pytest.raises(InsertError) as raised:
+    with (
+        scripted_server(*GREETING, NO_WATERMARK, *responses) as (url, requests),
+        pytest.raises(InsertError) as raised,
+    ):
         timesplit.connect(url).insert("t", [large] * 3)
-    assert len(requests) == 4
+    assert len(requests) == 5
     stored, *rejected = raised.value.outcomes
     assert stored == Stored(0, 7)
     assert [str(error) for error in rejected] == ["so it is"] * 2

@@ -120,13 +120,13 @@ def test_a_cluster_without_leases_causes_a_warning_only_if_rows_can_be_late(data
         return old.insert("unleased", pa.table({"at": [T0 + one for one in times_ms]}), time="at")
 
     database.create_topic("unleased", partitions=1, schema=SCHEMA, configs={"lateness.ms": 60_000})
-    monkeypatch.setattr(database._node, "set_lease", Mock(side_effect=InvalidRequestError("Upgrade.")))
+    monkeypatch.setattr(database._node, "set_lease", Mock(side_effect=InvalidRequestError("Rejected.")))
     old = timesplit.Database(database._node)
     assert len(insert(0, 1, 1)) + len(insert(3, 2)) == 5
     database.seal("unleased", watermark=T0 + 10)
     with pytest.warns(DataWarning) as caught:
         insert(5, 11)
-    assert any("could not be held" in str(one.message) and "Upgrade" in str(one.message) for one in caught)
+    assert any("could not be held" in str(one.message) and "Rejected" in str(one.message) for one in caught)
     insert(12, 13)
     monkeypatch.setattr(old, "events", Mock(side_effect=InvalidRequestError("Denied.")))
     insert(14, 14, 15)

@@ -1,13 +1,12 @@
-"""A connection and its writers outlast the restarts, kills and upgrades of real nodes."""
+"""A connection and its writers outlast the restarts and kills of real nodes."""
 
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 import timesplit
-from tests.support.last_release import ROOT, export_last_release, use_source
+from tests.support.last_release import export_last_release, use_source
 from tests.support.polling import wait_until
 from tests.support.secure_node import add_user
 from tests.support.server_cluster import ProcessCluster
@@ -17,7 +16,7 @@ from tests.timesplit.databases.test_writer import SCHEMA, T0
 from tests.timesplit.databases.test_writer_retries import check_once_and_in_order, lost_response, write_rows
 from timesplit.clients import retry
 from timesplit.databases.writers import row_buffer
-from timesplit.errors import InvalidArgumentError, NodeUnreachableError, WriterError
+from timesplit.errors import InvalidArgumentError
 
 pytestmark = pytest.mark.clients
 
@@ -85,47 +84,6 @@ def test_a_user_who_may_only_write_gets_retries_and_the_checks_of_rows(tmp_path)
         node.kill()
 
 
-def test_the_last_release_gets_only_the_retries_that_are_safe(node, monkeypatch):
-    use_source(node, export_last_release())
-    with timesplit.connect(node.start().http) as database, ThreadPoolExecutor(1) as threads:
-        database.create_topic("t", partitions=3, schema=SCHEMA)
-        insert, errors = database._node.insert, []
-
-        def lose_response(*arguments):
-            insert(*arguments)
-            raise NodeUnreachableError("The connection was lost.")
-
-        def record_error(*arguments):
-            try:
-                return insert(*arguments)
-            except NodeUnreachableError as error:
-                errors.append(error)
-                raise
-
-        stopped, writer = database.writer("t", key="k"), database.writer("t", key="k")
-        monkeypatch.setattr(database._node, "insert", lose_response)
-        write_rows(stopped, range(10))
-        with pytest.raises(WriterError) as raised:
-            stopped.close()
-        assert raised.value.maybe_stored == list(range(10))
-
-        # A refused insert is repeated, and has a producer once the node is upgraded.
-        monkeypatch.setattr(database._node, "insert", record_error)
-        monkeypatch.setattr("timesplit.databases.writers.sender.UPGRADE_CHECK_S", 600)
-        write_rows(writer, range(10, 20))
-        writer.flush()
-        write_rows(writer, range(20, 30))
-        node.kill()
-        with lost_response(database) as attempts:
-            closing = threads.submit(writer.close)
-            wait_until(lambda: errors)
-            use_source(node, ROOT)
-            node.start()
-            closing.result()
-        assert len(attempts) > 1
-        check_once_and_in_order(database, "t", 30)
-
-
 def test_a_writer_and_queries_outlast_a_killed_leader_in_a_cluster_with_a_node_of_the_last_release(tmp_path):
     with ProcessCluster(tmp_path) as cluster:
         first, old, last = cluster.nodes.values()
@@ -140,11 +98,11 @@ def test_a_writer_and_queries_outlast_a_killed_leader_in_a_cluster_with_a_node_o
         addresses = [first.http, old.http, last.http]
         with timesplit.connect(addresses) as database, timesplit.connect(addresses) as reader:
             with database.writer("t", key="k") as writer:
-                # The retry comes to the old node first, which must not store it, and is then forwarded to that node.
+                # The retry goes to the node of the last release.
                 with lost_response(database, first.kill) as attempts:
                     write_rows(writer, range(60))
                     writer.flush()
-                assert len(attempts) > 2
+                assert len(attempts) > 1
                 write_rows(writer, range(60, 120))
             assert database.events("t", consistency="session").num_rows == 120
             assert reader.sql("SELECT count(*) AS n FROM t").to_pylist() == [{"n": 120}]

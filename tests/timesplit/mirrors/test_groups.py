@@ -11,7 +11,7 @@ import click
 import pytest
 
 from gateway.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from raft.formats import Release
+from sharding.api.mirrored_offsets import UNKNOWN_WRITER_CLIENT_ID
 from sharding.groups.commands import SweepGroups
 from tests.support.backup_nodes import backup_nodes
 from tests.support.fake_kafka import FakeKafka
@@ -30,7 +30,6 @@ from timesplit.mirrors.target_groups import TargetGroups
 
 from .test_mirror import Pair, clusters, events, short_pauses  # noqa: F401 - a fixture
 
-RELEASE_0_3_CLIENT = "timesplit-backup"
 ENDS = {("t", 0): 10}
 
 
@@ -266,7 +265,7 @@ async def test_contradictory_or_useless_options_are_rejected(tmp_path):
             await pair.once("--keep-offsets-of", ".*", "--copy-offsets-of", "g")
 
 
-# The offset in Kafka, the one that release 0.3 left here, and the expected one.
+# The offset in Kafka, the one without an origin here, and the expected one.
 OLD_OFFSETS = {
     "advanced": (5, 3, 5),
     "beyond the copy": (15, 3, 10),
@@ -277,22 +276,21 @@ OLD_OFFSETS = {
 }
 
 
-@pytest.mark.parametrize("data_format", [9, 10])
-async def test_offsets_of_release_0_3_follow_its_rule_until_either_side_writes_them(tmp_path, data_format):
+async def test_offsets_without_an_origin_follow_the_higher_side_until_either_side_writes_them(tmp_path):
     with FakeKafka(brokers=2) as kafka:
         kafka.create("t")
         kafka.append("t", 0, events(range(10)))
-        async with backup_nodes(tmp_path, release=Release(lowest=3, highest=data_format)) as nodes:
+        async with backup_nodes(tmp_path) as nodes:
             pair = Pair(kafka, nodes)
             await pair.once()
             for name, (theirs, ours, _) in OLD_OFFSETS.items():
                 kafka.commit(name, "t", 0, theirs)
-                await commit_here(pair, name, ours, RELEASE_0_3_CLIENT)
+                await commit_here(pair, name, ours, UNKNOWN_WRITER_CLIENT_ID)
             kafka.active_groups = {name for name in OLD_OFFSETS if "active" in name}
             await join_here(pair, "has members here")
             # This group has gone on committing here since before the upgrade.
             kafka.commit("still working", "t", 0, 5)
-            await commit_here(pair, "still working", 7, RELEASE_0_3_CLIENT)
+            await commit_here(pair, "still working", 7, UNKNOWN_WRITER_CLIENT_ID)
             await commit_here(pair, "still working", 9)
 
             await pair.once()
@@ -302,18 +300,8 @@ async def test_offsets_of_release_0_3_follow_its_rule_until_either_side_writes_t
             kafka.commit("advanced", "t", 0, 1)
             await commit_here(pair, "moved here", 0)
             assert await pair.mirror("promote") == {}
-            expected = {"advanced": 1, "moved here": 0} if data_format == 10 else {"advanced": 5, "moved here": 5}
-            assert await read_offsets(pair, *expected, "still working") == expected | {"still working": 9}
-
-
-async def test_a_mirror_of_release_0_3_beside_a_new_one_causes_no_conflict(tmp_path):
-    async with clusters(tmp_path, "t") as (pair, kafka):
-        kafka.commit("g", "t", 0, 3)
-        await pair.once()
-        await commit_here(pair, "g", 4, RELEASE_0_3_CLIENT)
-        kafka.commit("g", "t", 0, 5)
-        await pair.once()
-        assert (get_reasons(pair), await read_offsets(pair, "g")) == ({}, {"g": 5})
+            expected = {"advanced": 1, "moved here": 0, "still working": 9}
+            assert await read_offsets(pair, *expected) == expected
 
 
 async def test_a_new_process_reports_every_commit_in_kafka_since_the_promotion(tmp_path):
@@ -400,11 +388,8 @@ def read_source_ids(pair):
 
 @contextmanager
 def open_copier(pair):
-    with (
-        Source(load_servers(pair.kafka.address, None)) as source,
-        KafkaCluster(Servers([pair.nodes.addresses[1][0]])) as target,
-    ):
-        yield GroupCopier(source, TargetGroups(pair.nodes.client(), target), Resolutions())
+    with Source(load_servers(pair.kafka.address, None)) as source:
+        yield GroupCopier(source, TargetGroups(pair.nodes.client()), Resolutions())
 
 
 async def test_unchanged_groups_cost_no_request_and_an_unavailable_coordinator_delays_only_its_own(tmp_path):

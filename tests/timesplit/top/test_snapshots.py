@@ -19,7 +19,7 @@ from timesplit.top.snapshots import (
 
 
 def node(node_id: int, at_s: float = 0.0, **metrics: float) -> NodeSnapshot:
-    named = {{"bytes_in": BYTES_IN[0], "requests": REQUESTS}.get(name, name): value for name, value in metrics.items()}
+    named = {{"bytes_in": BYTES_IN, "requests": REQUESTS}.get(name, name): value for name, value in metrics.items()}
     return NodeSnapshot(node_id=node_id, http=f"h:{node_id}", at_s=at_s, response_ms=1.25, metrics=named)
 
 
@@ -46,11 +46,6 @@ def test_restarted_unreachable_and_new_nodes_have_no_rate() -> None:
     assert [rows[number]["in_bytes_per_s"] for number in (2, 3, 4)] == [None] * 3
     assert [rows[number]["state"] for number in (2, 3, 4)] == ["live", "not reached", "live"]
     assert all(row["in_bytes_per_s"] is None for row in make_node_rows(AFTER, None))
-
-
-def test_the_byte_metric_of_an_older_release_is_recognized() -> None:
-    then, now = (NodeSnapshot(node_id=1, http="h", at_s=at, metrics={BYTES_IN[1]: 100.0 * at}) for at in (1, 2))
-    assert make_node_rows(make_snapshot(2, now), make_snapshot(1, then))[0]["in_bytes_per_s"] == 100
 
 
 @pytest.mark.parametrize(
