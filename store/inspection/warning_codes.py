@@ -167,12 +167,6 @@ class WarningCode(Enum):
         "Undeclared fields must be decoded from many records. The result is not affected.",
         "Run the warning's command, which stores them as attributes.",
     )
-    JSON_AS_TEXT = Explanation(
-        Area.STATEMENTS,
-        "mistyped",
-        "A subscript, `IN` or `len()` applies to the characters of JSON text.",
-        "Name the member, or cast the column to a list or to `VARCHAR`.",
-    )
     LOST_NANOSECONDS = Explanation(
         Area.STATEMENTS,
         "mistyped",
@@ -328,12 +322,6 @@ class WarningCode(Enum):
         "missing",
         "The query filters, joins, groups or aggregates by a column that is null before `OR REPLACE` added it.",
         "Limit `_ts` as the warning says, or run the `REFRESH MATERIALIZED VIEW` statement that it names.",
-    )
-    VIEW_ESCAPED_BYTES = Explanation(
-        Area.VIEWS,
-        "unchecked",
-        "The view's stored query casts a key, a value or a header to text with escapes instead of UTF-8.",
-        "Run `CREATE OR REPLACE MATERIALIZED VIEW` with the same query.",
     )
     VIEW_BLOCKED = Explanation(
         Area.VIEWS,
