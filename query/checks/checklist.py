@@ -15,7 +15,6 @@ from store.inspection.evolution_warnings import omit_source_changes
 from store.inspection.topic_warnings import TopicWarning
 
 from .column_gaps import check_column_gaps
-from .escaping_views import check_escaping_view
 from .guess_losses import check_lost_digits
 from .reads import ReadDescription
 
@@ -28,7 +27,7 @@ async def check_records(_node: NodeApi, read: ReadDescription) -> Sequence[Topic
     return warnings if read.reads_history else omit_source_changes(warnings)
 
 
-CHECKS: Final[Sequence[Check]] = (check_records, check_lost_digits, check_column_gaps, check_escaping_view)
+CHECKS: Final[Sequence[Check]] = (check_records, check_lost_digits, check_column_gaps)
 
 
 async def run_checks(node: NodeApi, *reads: ReadDescription) -> list[TopicWarning]:

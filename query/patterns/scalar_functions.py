@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from store.errors import InvalidQueryError
 from store.model.fields import TIMESTAMPS
-from store.model.schema import AttributeType
+from store.model.schema import JSON_ADVICE, AttributeType
 
 from . import scalar_values
 from .syntax_tree import (
@@ -63,6 +63,7 @@ _SIGNATURES: Final[Mapping[str, _Signature]] = {
     "lower": _Signature(scalar_values.lower, _STRING, [_TEXT]),
     "upper": _Signature(scalar_values.upper, _STRING, [_TEXT]),
     "length": _Signature(len, _LONG, [_TEXT]),
+    "char_length": _Signature(len, _LONG, [_TEXT]),
     "trim": _Signature(scalar_values.make_trim(str.strip), _STRING, [_TEXT], [_TEXT]),
     "ltrim": _Signature(scalar_values.make_trim(str.lstrip), _STRING, [_TEXT], [_TEXT]),
     "rtrim": _Signature(scalar_values.make_trim(str.rstrip), _STRING, [_TEXT], [_TEXT]),
@@ -74,7 +75,6 @@ _SIGNATURES: Final[Mapping[str, _Signature]] = {
 SCALAR_FUNCTIONS: Final = (*_SIGNATURES, "coalesce", "concat", "greatest", "least", "nullif")
 FUNCTION_SYNONYMS: Final = {
     "ceiling": "ceil",
-    "char_length": "length",
     "ifnull": "coalesce",
     "pow": "power",
     "substr": "substring",
@@ -152,6 +152,11 @@ def _make_plain_call(name: str, arguments: Sequence[ExpressionTree]) -> Function
             raise InvalidQueryError(
                 f"{name}() needs {parameter.label}, but {describe_operand(argument)} has the type {argument.kind}."
             )
+    if name in {"length", "contains"} and arguments[0].kind is AttributeType.JSON:
+        raise InvalidQueryError(
+            f"{name}() would apply to the characters of {describe_operand(arguments[0])}, which is JSON text."
+            f" {JSON_ADVICE} For the text, write CAST(value AS VARCHAR)."
+        )
     kind = result or (_DOUBLE if any(one.kind is _DOUBLE for one in arguments) else _LONG)
     return FunctionCall(name, arguments, kind, compute)
 

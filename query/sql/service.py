@@ -37,7 +37,7 @@ from .pushdown.plan_cache import CACHE_BYTES
 from .sources.fields.attribute_types import NewAttributes
 from .stages.analysis import AnalyzedStatement, analyze
 from .stages.authorization import authorize
-from .stages.definition import build_template, choose_attributes
+from .stages.definition import build_template, choose_attributes, inspect_statement
 from .stages.description import describe_result, describe_with_parameter_types
 from .stages.direct_execution import find_cached_plan, find_cached_schema, plan_directly, run_in_store
 from .stages.execution import start_in_duckdb
@@ -145,6 +145,8 @@ class SqlService:
         self.counts = context.counts
         self.typed_plans = BytesCache[object, SqlPlan](CACHE_BYTES)
         """The parameter types of PostgreSQL clients' statements. Check an entry with `has_current_types`."""
+        self.view_faults = BytesCache[object, str](CACHE_BYTES)
+        """What `inspect` has found in the stored queries of materialized views. The text is empty for a right one."""
 
     def with_catalog(self, node: NodeApi) -> SqlService:
         """Return a service that plans and defines statements for the schemas that `node` shows."""
@@ -272,9 +274,6 @@ class SqlService:
         analyzed: AnalyzedStatement,
         change: Callable[[Draft, Constants], T],
         requester: Requester | None,
-        *,
-        keeps_escapes: bool = False,
-        is_stored: bool = False,
     ) -> tuple[T, str]:
         """Prepare a materialized view's query, and `change` it in a thread. Return that result and the new text."""
         with self._open_request(requester, analyzed.dialect, ()) as request:
@@ -283,9 +282,13 @@ class SqlService:
             resolved = await resolve_fields(request, authorized, sources)
             resolved = await check_hidden_fields(request, resolved, sources)
             session = await configure_for_description(request, resolved, sources)
-            return await build_template(
-                request, resolved, session, change, keeps_escapes=keeps_escapes, is_stored=is_stored
-            )
+            return await build_template(request, resolved, session, change)
+
+    async def inspect(self, text: str, dialect: PostgresDialect | None, visit: Callable[[Draft], object]) -> None:
+        """Bind the stored query of a materialized view, and `visit` it in a thread. Raises: the errors of `plan`."""
+        analyzed = await self.analyze(text, None, dialect)
+        with self._open_request(None, dialect, ()) as request, reject_deep_statements():
+            await inspect_statement(request, authorize(request, analyzed), visit)
 
     async def check_spellings(self, names: Sequence[tuple[str, HiddenName]], spans: Mapping[str, TimeRange]) -> None:
         """Raise InvalidQueryError if a topic has a field whose name a view takes for an attribute in another case."""

@@ -47,6 +47,7 @@ from ...sql.binding.overlays import Overlay, SelectedEvents, SnapshotChange
 from ...sql.service import SqlService
 from ...sql.sources.latest_tables import EXPIRED
 from ..definition.pins import describe_failure, find_source_change
+from ..definition.stored_meanings import find_wrong_meaning
 from ..errors import BlockedError, StaleSnapshotError
 from ..lookbacks import find_input_span, find_inputs
 from ..step_sql import format_range_query, format_straggler_query, read_zone
@@ -149,6 +150,8 @@ class _Computation:
         if definition.suspension or source is None or source.topic_id.bytes != definition.source_id:
             return True
         if find_source_change(definition, source) or find_lookup_change(self._node, definition):
+            return True
+        if await find_wrong_meaning(self._node, self._sql, definition) is not None:
             return True
         try:
             await LookupGuard(self._node, definition, position).check()

@@ -19,7 +19,7 @@ from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
 from ...sql.service import SqlService
 from ...sql.syntax.quoting import quote_name
 from ..steps.lookups import carry_floors
-from .definitions import Inheritance, build_definition, restore_dialect
+from .definitions import build_definition, restore_dialect
 from .whole_values import find_widened_columns
 
 
@@ -74,8 +74,8 @@ async def _find_inherited_gaps(
     upstream = node.materialized.list_definitions().get(definition.source)
     if upstream is None or not upstream.query.column_gaps:
         return {}, {}
-    inheritance = Inheritance(find_widened_columns(node, definition), is_stored_query=True)
-    built = await build_definition(node, sql, definition.text, None, restore_dialect(definition), inheritance)
+    widened = find_widened_columns(node, definition)
+    built = await build_definition(node, sql, definition.text, None, restore_dialect(definition), widened)
     return built.definition.query.column_gaps, built.definition.query.null_ranges
 
 

@@ -33,7 +33,7 @@ async def check_fractions(
     node: NodeApi, definition: ViewDefinition, warnings: Sequence[TopicWarning], span: TimeRange
 ) -> None:
     """Search the records behind a step's warnings, whose examples may show only other faults. Raises: BlockedError."""
-    for warning in warnings if definition.keeps_fractions else ():
+    for warning in warnings:
         topic = node.topics.find(warning.topic)
         if topic is None or topic.is_materialized or warning.problem not in {"mistyped", "unchecked"}:
             continue

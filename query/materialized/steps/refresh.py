@@ -138,7 +138,7 @@ class _Refresh(Step):
 
     async def prepare(self, wanted: TimeRange, first_ends: Sequence[int]) -> _Replacement | None:
         """Compute the new rows, or return None if an ordinary step must come first."""
-        self._check_allowed()
+        await self._check_allowed()
         obstacle = self._store.find_refresh_obstacle(self._view.topic_id.bytes)
         if obstacle:
             raise RefreshRejectedError(obstacle)

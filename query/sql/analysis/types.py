@@ -8,7 +8,7 @@ convert a type that DuckDB has described with `parse_type`.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import lru_cache
@@ -61,6 +61,7 @@ class SqlType:
 
 _BLOB: Final = SqlType(Kind.BLOB)
 _TEXT: Final = SqlType(Kind.TEXT)
+_JSON: Final = SqlType(Kind.TEXT, is_json=True)
 _NULL: Final = SqlType(Kind.NULL)
 _OTHER: Final = SqlType(Kind.OTHER)
 _LONG: Final = SqlType(Kind.OTHER, number_type=AttributeType.LONG)
@@ -120,9 +121,15 @@ def list_choices(expression: Json) -> Sequence[Json]:
 
 
 class TypeFinder:
-    """Finds and remembers the types of one statement's expressions and columns, until its tree changes."""
+    """Finds and remembers the types of one statement's expressions and columns, until its tree changes.
 
-    def __init__(self, binding: Binding, inputs: StatementInputs) -> None:
+    `json_measures` has the tables and the folded names of the JSON columns that MATCH_RECOGNIZE returns.
+    """
+
+    def __init__(
+        self, binding: Binding, inputs: StatementInputs, *, json_measures: Collection[tuple[str, str]] = ()
+    ) -> None:
+        self._json_measures = json_measures
         self._binding = binding
         self._inputs = inputs
         self._types: dict[int, SqlType] = {}
@@ -172,6 +179,8 @@ class TypeFinder:
             return _TEXT if kind.is_text else _NUMBERS.get(kind, _OTHER)
         if column.inputs:
             return _unite([self.find(origin) for origin in column.list_origins()])
+        if (column.table, fold_name(column.name)) in self._json_measures:
+            return SqlType(Kind.TEXT, json_columns=(column,))
         if column.expression is None:
             return _RECORD_TYPES.get(fold_name(column.name), _UNKNOWN) if column.table else _UNKNOWN
         computed = self.find(column.expression)
@@ -209,8 +218,12 @@ class TypeFinder:
         return _extract(self.find(iterated[0]), None) if iterated else _UNKNOWN
 
     def _derive_operator(self, node: Json) -> SqlType:
+        if node.get("syntax_type") == "SINGLE_ARROW":
+            return _find_member_type(get_node(node, "expr"))
         children = get_nodes(node, "children")
         match node["type"]:
+            case "ARRAY_EXTRACT" if self.find(children[0]).is_json:
+                return _find_member_type(children[1])
             case "ARRAY_EXTRACT" | "STRUCT_EXTRACT":
                 return _extract(self.find(children[0]), get_string(children[1]))
             case "ARRAY_SLICE":
@@ -228,6 +241,8 @@ class TypeFinder:
             if trait in row.traits:
                 return result
         operands = list_operands(call, self._binding)
+        if get_function(call) in {"json_extract", "json_extract_path"} and len(operands) == 2:
+            return _find_member_type(operands[1])
         if get_function(call) == "||":
             return self._derive_concatenation(operands)
         if get_function(call) in ARITHMETIC_OPERATORS:
@@ -304,6 +319,16 @@ class TypeFinder:
         return text is not None and not text.lstrip().startswith(("[", "{"))
 
 
+def _find_member_type(path: Value) -> SqlType:
+    """Return the type of `document->path`. With a wildcard or several paths, it is a list."""
+    if isinstance(path, Column):
+        return _UNKNOWN
+    text = get_string(path)
+    if text is None:
+        return _UNKNOWN if get_integer(path) is None else _JSON
+    return _UNKNOWN if "*" in text or ".." in text else _JSON
+
+
 def _find_literal_type(constant: Json) -> SqlType:
     if get_node(constant, "literal").get("kind") == "NULL_LITERAL":
         return _NULL
@@ -313,7 +338,7 @@ def _find_literal_type(constant: Json) -> SqlType:
 def _find_cast_type(expression: Json) -> SqlType:
     name = get_text(get_node(expression, "type_expr"), "type_name").upper()
     if name == "JSON":
-        return SqlType(Kind.TEXT, is_json=True)
+        return _JSON
     is_double = get_cast_type(expression) == "DOUBLE"
     return _DOUBLE if is_double else SqlType(get_cast_target(expression))
 
@@ -366,7 +391,7 @@ def _unify(choices: Sequence[SqlType]) -> SqlType:
     if Kind.BLOB in kinds and Kind.TEXT not in kinds:
         return _BLOB
     if any(choice.is_json for choice in choices):
-        return SqlType(Kind.TEXT, is_json=True)
+        return _JSON
     return SqlType(Kind.TEXT, json_columns=_list_json_columns(choices))
 
 

@@ -72,10 +72,6 @@ class Draft:
     scans: Final[Mapping[str, ScanPlan]] = field(default_factory=dict[str, ScanPlan])
     """The topics' events, if the statement is run."""
     may_push_down: Final[bool] = False
-    keeps_escapes: Final[bool] = False
-    """Whether the statement is a view of release 0.3, which casts keys to text as DuckDB does."""
-    is_stored: Final[bool] = False
-    """Whether the statement is the query that a materialized view already has, which is defined again."""
 
     statement: Statement
     inputs: StatementInputs

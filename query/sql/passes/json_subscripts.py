@@ -1,57 +1,92 @@
-"""Finds subscripts, `len` and `IN` on JSON columns, which DuckDB applies to the characters of their text. Pure.
+"""Rejects subscripts, `len` and `IN` on JSON columns, which DuckDB would apply to their characters. Pure."""
 
-An attribute keeps that result, because released programs may rely on it, and gets a warning. For an undeclared field,
-it is an error.
-"""
-
-from collections.abc import Sequence
+from collections.abc import Collection
 
 from store.errors import InvalidQueryError
-from store.inspection.warning_codes import WarningCode
 from store.model.schema import AttributeType
 
 from ..analysis.functions import Trait, get_row
 from ..analysis.lineage import Value, list_operands
 from ..analysis.types import TypeFinder
-from ..binding.bindings import Binding
+from ..binding.bindings import Binding, Column
 from ..syntax.quoting import quote_name
-from ..syntax.syntax_tree import Json, get_nodes
-from .draft import Draft, Purpose
+from ..syntax.syntax_tree import Json, fold_name, get_nodes
+from .draft import Draft
 
 
 def check_subscripts(draft: Draft) -> bool:
-    """Warn of each `json` attribute that a statement uses as a list or an object. Raises: InvalidQueryError.
-
-    The example is an error, because `labels` is an undeclared field.
+    """Raise InvalidQueryError if a statement uses the text of a JSON attribute or field as a list or an object.
 
     Rejected:
         SELECT labels[1] FROM events
     """
-    if not any(AttributeType.JSON in schema.attributes.values() for schema in draft.schemas.values() if schema):
+    measures = {
+        (table, fold_name(name))
+        for table, match in draft.matches.items()
+        for name, kind in match.plan.columns.items()
+        if kind is AttributeType.JSON
+    }
+    schemas = [schema for schema in draft.schemas.values() if schema]
+    has_attributes = any(AttributeType.JSON in schema.attributes.values() for schema in schemas)
+    if not has_attributes and not measures:
         return False
-    types = TypeFinder(draft.binding, draft.inputs)
-    operands = [operand for node in draft.binding.expressions for operand in _find_list_operand(node, draft.binding)]
-    origins = [origin for operand in operands for origin in types.find(operand).json_columns]
-    columns = {(origin.table, origin.stored): None for origin in origins if origin.stored}
-    for table, (name, stored, _) in columns:
-        topic = draft.statement.tables[table]
-        cause = f"{name} of topic {topic!r} is JSON text, so a subscript, IN or len() applies to its characters"
-        message = (
-            f"The column {cause}. For a member, write {name}.member, and for an element {quote_name(f'{name}[0]')}. For"
-            f" a list, write {quote_name(name)}::JSON::VARCHAR[], and for the text {quote_name(name)}::VARCHAR."
-        )
-        is_new_view = draft.purpose is Purpose.DEFINE and not draft.is_stored
-        is_undeclared = draft.fields is not None and stored in draft.fields.get_fields(table)
-        if is_new_view or is_undeclared:
-            raise InvalidQueryError(message)
-        draft.warn(WarningCode.JSON_AS_TEXT, table, stored, cause, message)
+
+    types = TypeFinder(draft.binding, draft.inputs, json_measures=measures)
+    for expression in draft.binding.expressions:
+        operand = _find_list_operand(expression, draft.binding)
+        if operand is None:
+            continue
+        found = types.find(operand)
+        if found.json_columns:
+            raise _make_error(found.json_columns[0], draft)
+        # For DuckDB's type JSON, as after `->`, only a plain subscript reads an element.
+        if found.is_json and expression.get("type") != "ARRAY_EXTRACT":
+            for column in _list_inputs(operand, draft.binding):
+                if _is_json(column, measures):
+                    raise _make_value_error(column)
     return False
 
 
-def _find_list_operand(expression: Json, binding: Binding) -> Sequence[Value]:
-    """Return the operand that an expression uses as a list or an object, if it has one."""
-    if expression.get("type") in {"ARRAY_EXTRACT", "ARRAY_SLICE"}:
-        return get_nodes(expression, "children")[:1]
-    if Trait.LIST_OR_TEXT not in get_row(expression).traits:
-        return []
-    return list_operands(expression, binding)[:1]
+def _find_list_operand(expression: Json, binding: Binding) -> Value | None:
+    """Return the operand that an expression uses as a list or an object."""
+    kind = expression.get("type")
+    children = get_nodes(expression, "children")
+    if kind in {"ARRAY_EXTRACT", "ARRAY_SLICE"}:
+        return children[0]
+    if kind in {"COMPARE_IN", "COMPARE_NOT_IN"} and len(children) == 2:  # DuckDB reads `x IN (tags)` as `x = tags`.
+        return children[1]
+    if Trait.LIST_OR_TEXT in get_row(expression).traits:
+        return next(iter(list_operands(expression, binding)), None)
+    return None
+
+
+def _list_inputs(operand: Value, binding: Binding) -> list[Column]:
+    if not isinstance(operand, Column):
+        return binding.list_inputs(operand)
+    expressions = [origin.expression for origin in operand.list_origins() if origin.expression is not None]
+    return [column for expression in expressions for column in binding.list_inputs(expression)]
+
+
+def _is_json(column: Column, measures: Collection[tuple[str, str]]) -> bool:
+    if column.stored is None:
+        return (column.table, fold_name(column.name)) in measures
+    return column.stored.kind is AttributeType.JSON
+
+
+def _make_error(column: Column, draft: Draft) -> InvalidQueryError:
+    if column.stored is None:
+        return _make_value_error(column)
+    name = column.stored.name
+    topic = draft.statement.tables[column.table]
+    return InvalidQueryError(
+        f"The column {name} of topic {topic!r} is JSON text, so a subscript, IN or len() would apply to its characters."
+        f" For a member, write {name}.member, and for an element {quote_name(f'{name}[0]')}. For a list, write"
+        f" {quote_name(name)}::JSON::VARCHAR[], and for the text {quote_name(name)}::VARCHAR."
+    )
+
+
+def _make_value_error(column: Column) -> InvalidQueryError:
+    return InvalidQueryError(
+        f"A value from the column {column.name} is JSON text, so a subscript, IN or len() would apply to its"
+        " characters. For a list, write (value)::JSON::VARCHAR[], and for the text (value)::VARCHAR."
+    )

@@ -27,7 +27,8 @@ These questions decide the purposes. Every pass has RUN.
 - DEFINE: Should a materialized view store the rewrite in its template? Nodes of the last release run templates too, so
   the rewrite must be plain SQL, without a macro of the SQL worker.
 - STEP: Does each step of a view need the rewrite, because templates do not have it? This also changes the views that
-  exist already, and an error would block them.
+  exist already, and an error would block them. If their stored rows are wrong without the rewrite, add it to
+  `query/materialized/definition/stored_meanings.py` instead, which blocks them with the remedy.
 """
 
 import json
@@ -125,8 +126,8 @@ PASSES: Final[Sequence[Pass]] = (
     # Purposes: a template stores the names.
     Pass(name_columns, _EXCEPT_STEP),
     # Place: before the rewrites, so that it checks what the client wrote. The translation replaces some subscripts.
-    # Purposes: it rejects a new view, but only warns in the step of a stored one.
-    Pass(check_subscripts, _ALWAYS),
+    # Purposes: a stored view is checked once, by `stored_meanings.py`.
+    Pass(check_subscripts, _EXCEPT_STEP),
     # Place: before the passes that need a plan, because DuckDB cannot bind the statement until then.
     # Purposes: a template stores the groups.
     Pass(list_groups_beside_windows, _EXCEPT_STEP),
@@ -139,7 +140,7 @@ PASSES: Final[Sequence[Pass]] = (
     Pass(translate_expressions, _EXCEPT_STEP),
     # Place: before the passes that need a plan, because DuckDB cannot bind `_key LIKE 'a%'` until then. It knows the
     # common types without a plan, so it does not wait for `convert_times`.
-    # Purposes: a new template stores the conversions, and the views that were stored without them keep their meaning.
+    # Purposes: a new template stores the conversions, and `stored_meanings.py` blocks a view that lacks them.
     Pass(convert_record_texts, _EXCEPT_STEP),
     # Place: before `convert_times`, which would convert the far time to nanoseconds, and so make the statement fail.
     # Purposes: it changes the result's type. It concerns only undeclared fields, which a view turns into attributes.
@@ -166,13 +167,13 @@ PASSES: Final[Sequence[Pass]] = (
     # Purposes: it gives a parameter in the path its type, and is plain SQL. A step gets it if its template lacks it.
     Pass(read_header_members, _ALWAYS),
     # Place: before `reject_rounded_text`, which would reject the text that this pass casts.
-    # Purposes: a new template stores the casts, and the views that were stored without them keep their meaning.
+    # Purposes: a new template stores the casts, and `stored_meanings.py` blocks a view that lacks them.
     Pass(keep_fractions, _EXCEPT_STEP),
     # Place: free within the two rules.
     # Purposes: its columns are hidden, so the result's types stay. A step needs it for the joins with lookup tables.
     Pass(keep_joined_fractions, _RUNNING),
     # Place: after `keep_fractions`, because it rejects the text that is still without a cast.
-    # Purposes: an error would block a stored view.
+    # Purposes: those of `keep_fractions`.
     Pass(reject_rounded_text, _EXCEPT_STEP),
     # Place: before `break_ties`, which completes the order by `_ts` that this pass adds.
     # Purposes: an order changes no type. A template stores it, and a step gets it if its template lacks it.

@@ -58,8 +58,6 @@ def convert_record_texts(draft: Draft) -> bool:
     After:
         SELECT median(n) FROM events WHERE _key = '\x4B\xC3\xB6\x6C\x6E'
     """
-    if draft.keeps_escapes:
-        return False
     columns = draft.statement.columns
     has_records = bool(draft.schemas or draft.others)
     reads_bytes = has_records and (columns is None or not RECORD_COLUMNS.isdisjoint(columns))

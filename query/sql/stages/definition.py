@@ -1,4 +1,4 @@
-"""The stages that only the query of a new materialized view goes through."""
+"""The stages that only the query of a materialized view goes through, when it is defined or inspected."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -16,6 +16,7 @@ from ..passes.text_order import reject_ordered_attributes
 from ..pushdown.constants import Constants
 from ..pushdown.rewriting import compute_constant
 from ..sources.fields.attribute_types import NewAttributes
+from .authorization import AuthorizedStatement
 from .drafts import make_draft
 from .request import StatementRequest
 from .resolution import ResolvedStatement
@@ -47,13 +48,9 @@ async def build_template(
     resolved: ResolvedStatement,
     session: ConfiguredSession,
     change: Callable[[Draft, Constants], T],
-    *,
-    keeps_escapes: bool,
-    is_stored: bool,
 ) -> tuple[T, str]:
     """Run the passes, and then let `change` rewrite the tree in a thread. Return its result and the new text."""
     draft = make_draft(request, resolved, session, Purpose.DEFINE)
-    draft = replace(draft, keeps_escapes=keeps_escapes, is_stored=is_stored)
     parser = request.context.parser
 
     def rewrite(connection: SqlConnection) -> tuple[T, str]:
@@ -65,3 +62,24 @@ async def build_template(
         return result, parser.format_sql(connection, draft.tree)
 
     return await request.executor.run(rewrite)
+
+
+async def inspect_statement(
+    request: StatementRequest, authorized: AuthorizedStatement, visit: Callable[[Draft], object]
+) -> None:
+    """Call `visit` in a thread, with a statement that names only attributes. No event is read."""
+    analyzed = authorized.analyzed
+    resolved = ResolvedStatement(
+        statement=analyzed.statement,
+        binding=analyzed.binding,
+        filters=authorized.filters,
+        schemas=analyzed.schemas,
+        others=analyzed.others,
+        matches=authorized.matches,
+        macros=analyzed.macros,
+        fields=None,
+        warnings=(),
+    )
+    request.enter_empty_sandbox()
+    draft = make_draft(request, resolved, ConfiguredSession({}), Purpose.DEFINE)
+    await request.executor.run(lambda _: visit(draft))

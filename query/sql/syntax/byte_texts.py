@@ -90,6 +90,12 @@ def make_bytes(text: Json) -> Json:
     return make_case(needs_general, general, make_call("encode", deepcopy(text)))
 
 
+def has_text_conversion(sql: str) -> bool:
+    """Return whether the SQL that DuckDB has formatted contains an expression of `make_text`."""
+    pattern, _ = _PRINTABLE_ESCAPES[0]
+    return pattern in sql
+
+
 def find_converted_column(expression: Json) -> Json | None:
     """Return the reference from which `make_text` or `make_bytes` has built an expression, if one of them has."""
     shortcut = get_node(expression, "else_expr")

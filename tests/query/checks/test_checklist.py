@@ -12,11 +12,8 @@ import timesplit
 from gateway.http.app import build_app
 from query.checks.checklist import CHECKS, Check, check_records
 from query.checks.column_gaps import check_column_gaps
-from query.checks.escaping_views import check_escaping_view
 from query.checks.guess_losses import check_lost_digits
 from query.patterns.service import CepQueryService
-from query.sql.passes import pipeline
-from query.sql.passes.record_texts import convert_record_texts
 from store.inspection.warning_codes import WarningCode
 from tests.support.asgi import Client
 from tests.support.polling import until_true, wait_until
@@ -39,7 +36,6 @@ FAULTS = (
     Fault(check_lost_digits, "guessed", "cut", WarningCode.LOST_DIGITS),
     Fault(check_lost_digits, "guessed", "rounded", WarningCode.LOST_DIGITS),
     Fault(check_column_gaps, "replaced", "added", WarningCode.VIEW_COLUMN_GAP),
-    Fault(check_escaping_view, "escaping", "n", WarningCode.VIEW_ESCAPED_BYTES),
 )
 
 
@@ -174,11 +170,8 @@ def write_faults(database):
     create_topic(database, "source", schema={"n": "long"})
     insert(database, "source", 0, {"n": 1})
     database.sql("CREATE MATERIALIZED VIEW replaced AS SELECT _ts, _key, n FROM source")
-    with pytest.MonkeyPatch.context() as patch:  # Release 0.3 lacked this pass.
-        patch.setattr(pipeline, "PASSES", [step for step in pipeline.PASSES if step.run is not convert_record_texts])
-        database.sql("CREATE MATERIALIZED VIEW escaping AS SELECT _ts, _key, _key::VARCHAR AS id, n FROM source")
     database.seal("source")
-    wait_until(lambda: len(database.events("replaced")) and len(database.events("escaping")), what="the views' rows")
+    wait_until(lambda: len(database.events("replaced")), what="the view's rows")
     database.sql("CREATE OR REPLACE MATERIALIZED VIEW replaced AS SELECT _ts, _key, n, n + 1 AS added FROM source")
 
 

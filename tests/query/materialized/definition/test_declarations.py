@@ -230,15 +230,15 @@ async def test_the_history_of_a_new_stream_follows_its_records(tmp_path):
             assert get_limit_ms(topic) == -1
 
 
-async def test_a_fraction_in_a_long_stops_only_a_new_view(tmp_path):
+async def test_a_fraction_in_a_long_stops_a_view_of_any_release(tmp_path):
     async with view_node(tmp_path) as one:
         await one.define(SUMS)
         await one.define(SUMS, "old")
         released = replace(one.make_context("old").definition, keeps_fractions=False, version=2)
         await one.node.materialized.replace(one.node.topics.get("old").topic_id.bytes, released)
-        await one.define(SUMS, "old")
         await one.write((0, 2), (1, 5.75), *[(2, "text")] * 50)
-        assert await compute(one, "n", "t", "old") == [(2,)]
+        with pytest.raises(BlockedError, match="fraction"):
+            await compute(one, "n", "t", "old")
         with pytest.raises(BlockedError) as caught:
             await one.catch_up()
         await run_remedy(one, caught.value)

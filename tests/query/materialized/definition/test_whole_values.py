@@ -13,7 +13,6 @@ from query.materialized.definition.statements import parse_view_statement
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
 from sharding.api.widened_inputs import WidenedInputs, format_note, parse_note
 from sharding.backups.materialized import restore_definition, save_view
-from store.errors import InvalidQueryError
 from store.model.timestamps import format_timestamp_ms
 from tests.query.materialized.definition.test_declarations import group, produce
 from tests.support.tiers import sampled
@@ -278,18 +277,3 @@ async def test_the_current_rows_of_a_cascade_wait_until_its_last_view_has_widene
         await one.query("FROM v.__current")
         assert await follow_widening(one.node, one.sql, "w", before)
         assert await current == {}
-
-
-async def test_a_stored_query_that_a_new_view_may_not_have_still_widens_and_can_be_repeated(tmp_path):
-    query = "SELECT _ts, price AS r FROM p WHERE len(tags) > 2"
-    async with view_node(tmp_path) as one:
-        await produce(one, {"price": 27, "tags": ["a"]})
-        await one.define("SELECT _ts, tags FROM p", "declares")
-        with pytest.raises(InvalidQueryError, match="JSON text"):
-            await one.define(query)
-        with patch("query.sql.passes.json_subscripts._find_list_operand", return_value=[]):
-            await one.define(query)
-        await widen(one, 1, "v")
-        await one.define(query)
-        with pytest.raises(InvalidQueryError, match="JSON text"):
-            await one.define(f"{query} AND price > 0")

@@ -10,8 +10,6 @@ from query.materialized.definition.replacements import follow_widening
 from query.materialized.definition.statements import parse_view_statement
 from query.materialized.errors import BlockedError, WidenedError
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
-from query.sql.passes import pipeline
-from query.sql.passes.record_texts import convert_record_texts
 from sharding.errors import InvalidConfigError
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.topics.configs import GUESSED, SUMMED
@@ -215,23 +213,18 @@ async def test_a_rounded_integer_warns_queries_and_blocks_a_lookup_until_it_is_o
         assert await compute(one) == [(2**60,)]
 
 
-async def test_a_widened_view_of_release_0_3_keeps_its_cast_of_keys_and_its_options(tmp_path, monkeypatch):
+async def test_a_widened_view_keeps_its_cast_of_keys_and_its_options(tmp_path):
     query = "SELECT _ts, _key, _key::VARCHAR AS id, a FROM p"
     async with view_node(tmp_path) as one:
         await produce(one, {"a": 1})
-        with monkeypatch.context() as patch:
-            patch.setattr(
-                pipeline, "PASSES", [step for step in pipeline.PASSES if step.run is not convert_record_texts]
-            )
-            await one.define(query)
-            await one.define(query.replace("FROM p", "FROM v"), "cascade")
-        await one.define(query, "recent")
+        await one.define(query)
+        await one.define(query.replace("FROM p", "FROM v"), "cascade")
         before = dict(one.node.materialized.list_definitions())
         await write(one, "p", [Record(0, START_MS + 1, "Köln".encode(), b'{"a": 0.5}')])
         assert await one.query("SELECT sum(a) FROM p") == [(1.5,)]
-        for name, text in {"v": "K\\xC3\\xB6ln", "cascade": "K\\xC3\\xB6ln", "recent": "Köln"}.items():
+        for name in ("v", "cascade"):
             assert await follow_widening(one.node, one.sql, name, before[name])
-            assert await compute(one, "id, a", name=name) == [("", 1), (text, 0.5)]
+            assert await compute(one, "id, a", name=name) == [("", 1), ("Köln", 0.5)]
             after = one.node.materialized.list_definitions()[name]
             assert after.pins.keys() == before[name].pins.keys()
             for option in ("text", "owner", "owner_host", "delay_ms", "source_id"):

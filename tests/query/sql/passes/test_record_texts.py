@@ -11,8 +11,6 @@ import pyarrow as pa
 import pytest
 
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
-from query.sql.passes import pipeline
-from query.sql.passes.record_texts import convert_record_texts
 from store.model.events import Record
 from tests.support.partitions import append_with_retry
 from tests.support.tiers import sampled
@@ -255,7 +253,7 @@ async def test_nullif_keeps_its_text_and_lag_accepts_any_default(tmp_path):
         assert found == [("東京", None, str(KEYS.index("Köln".encode())), "東京".encode())]
 
 
-async def test_a_view_converts_keys_and_one_of_release_0_3_keeps_its_cast_until_it_is_replaced(tmp_path, monkeypatch):
+async def test_a_view_converts_keys(tmp_path):
     queries = {
         "cast": "SELECT _ts, _key::VARCHAR AS id FROM t",
         "joined": "SELECT _ts, '' || _key AS id FROM t",
@@ -264,27 +262,11 @@ async def test_a_view_converts_keys_and_one_of_release_0_3_keeps_its_cast_until_
         "listed": "SELECT time_bucket(INTERVAL 1 second, _ts) AS began, array_to_string(list(_key)[:1], ',') AS id"
         " FROM t GROUP BY ALL",
     }
-    advice = [("unchecked", 0)]
     async with view_node(tmp_path) as node:
-        with monkeypatch.context() as patch:
-            patch.setattr(pipeline, "PASSES", [one for one in pipeline.PASSES if one.run is not convert_record_texts])
-            for name, query in queries.items():
-                await node.define(query, f"v_{name}")
-            await node.define("SELECT _ts, decode(_key)::VARCHAR AS id, 'concat(_key)' AS note FROM t", "decoded")
         await node.write((0, {"s": "Köln", "n": 1}))
         await node.close_before(1_000)
         for name, query in queries.items():
-            await node.catch_up(f"v_{name}")
-            assert await node.list_problems(f"SELECT id FROM v_{name}") == advice, name
-            assert await node.list_problems(f"SELECT mode(id) FROM v_{name}") == advice, name
             await node.define(query, f"v_{name}")
-        await node.catch_up("decoded")
-        assert await node.list_problems("SELECT id FROM decoded") == []
-
-        await node.write((1_000, {"s": "Köln", "n": 1}))
-        assert await select(node, 'SELECT id FROM "v_grouped.__current"') == [("K\\xC3\\xB6ln",), ("Köln",)]
-        await node.close_before(2_000)
-        for name in queries:
             await node.catch_up(f"v_{name}")
-            assert await node.rows("id", f"v_{name}") == [(0, "K\\xC3\\xB6ln"), (1_000, "Köln")], name
+            assert await node.rows("id", f"v_{name}") == [(0, "Köln")], name
             assert await node.list_problems(f"SELECT id FROM v_{name}") == [], name

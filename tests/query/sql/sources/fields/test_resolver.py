@@ -256,16 +256,6 @@ async def test_integers_that_a_double_would_round_keep_their_digits(tmp_path, mo
         assert ("BOOLEAN" in advice, await topics.rows(f"SELECT count_if({advice}) FROM t")) == (True, [(40,)])
 
 
-async def test_a_json_attribute_that_is_used_as_a_list_gets_a_warning(tmp_path):
-    async with open_topics(tmp_path) as topics:
-        await topics.produce("t", [{"tags": ["a"], "s": "ab"}], schema=Schema.of({"tags": "json", "s": "string"}))
-        for text, expected in {"len(tags) FROM t": 5, "x[1] FROM (SELECT tags AS x FROM t)": "["}.items():
-            [warning] = await topics.warnings(f"SELECT {text}")
-            assert (warning.attribute, await topics.rows(f"SELECT {text}")) == ("tags", [(expected,)])
-        advised = 'SELECT len("tags"::JSON::VARCHAR[]), "tags[0]", len("tags"::VARCHAR), len(s) FROM t'
-        assert (await topics.rows(advised), await topics.warnings(advised)) == ([(1, "a", 5, 2)], [])
-
-
 async def test_a_nanosecond_time_that_is_compared_with_a_number_gets_advice_in_its_unit(tmp_path):
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", [{"seen": "2023-11-14T22:13:20.000000001Z"}])

@@ -1,0 +1,73 @@
+"""`len`, `IN` and subscripts never read the characters of a JSON attribute, and the casts that the error names work."""
+
+import pyarrow as pa
+import pytest
+
+from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
+from store.errors import InvalidQueryError
+from tests.support.view_node import view_node
+
+EVENT = {"s": "a", "tags": ["red", "green"], "doc": {"city": "Bonn", "sizes": [7, 8, 9]}}
+MATCH = (
+    "j MATCH_RECOGNIZE (ORDER BY _ts MEASURES {} AS m AFTER MATCH SKIP TO NEXT ROW PATTERN (A)"
+    " WITHIN INTERVAL 1 second DEFINE A AS {})"
+)
+REJECTED = (
+    "SELECT len(tags) FROM j",
+    "SELECT length(tags) FROM j.__latest",
+    "SELECT len(last(tags)) FROM j",
+    "SELECT count(*) FROM j WHERE 'red' IN tags",
+    "SELECT count(*) FROM j WHERE 'red' NOT IN (tags)",
+    "SELECT count(*) FROM j WHERE contains(tags, 'red')",
+    "SELECT x[1] FROM (SELECT tags AS x FROM j)",
+    "SELECT tags[1:2] FROM j",
+    "SELECT list_extract(tags, 1) FROM j",
+    "SELECT array_pop_back(tags) FROM j",
+    "SELECT len(tags::JSON) FROM j",
+    "SELECT (tags::JSON)[1:2] FROM j",
+    "SELECT len((doc::JSON)['sizes']) FROM j",
+    "SELECT len(doc->'sizes') FROM j",
+    "SELECT len(x) FROM (SELECT json_extract(doc, '$.sizes') AS x FROM j)",
+    f"SELECT len(m) FROM {MATCH.format('A.tags', 'true')}",
+    f"SELECT m FROM {MATCH.format('length(A.tags)', 'true')}",
+    f"SELECT m FROM {MATCH.format('A.s', "contains(A.tags, 'red')")}",
+)
+ACCEPTED = {
+    'SELECT len("tags"::JSON::VARCHAR[]) FROM j': 2,
+    "SELECT 'red' IN tags::JSON::VARCHAR[] FROM j": True,
+    "SELECT 're' IN tags::JSON::VARCHAR[] FROM j": False,
+    "SELECT 'red' IN (tags::JSON::VARCHAR[]) FROM j": True,
+    "SELECT (tags::JSON::VARCHAR[])[2] FROM j": "green",
+    'SELECT "tags[0]" FROM j': "red",
+    "SELECT doc.city FROM j": "Bonn",
+    'SELECT length("tags"::VARCHAR) FROM j': 15,
+    "SELECT length(doc->>'city') FROM j": 4,
+    "SELECT len((doc->'sizes')::JSON::VARCHAR[]) FROM j": 3,
+    "SELECT (doc->'sizes')[0]::INTEGER FROM j": 7,
+    "SELECT json_array_length(tags) FROM j": 2,
+    "SELECT length(s) FROM j": 1,
+    f"SELECT len(m::JSON::VARCHAR[]) FROM {MATCH.format('A.tags', 'true')}": 2,
+    f"SELECT m FROM {MATCH.format('length(CAST(A.tags AS VARCHAR)) + char_length(A.tags)', 'true')}": 30,
+}
+
+
+async def select_value(sql, text, dialect):
+    result = await sql.query(text, (), None, dialect=dialect)
+    table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
+    assert not [warning for warning in result.meta.warnings if warning.affects_result], text
+    (value,) = table.column(0).to_pylist()
+    return value
+
+
+@pytest.mark.parametrize("dialect_name", [None, "duckdb", "postgresql"])
+async def test_a_json_attribute_is_a_list_only_after_a_cast(tmp_path, dialect_name):
+    dialect = dialect_name and PostgresDialect("", {DIALECT: dialect_name})
+    async with view_node(tmp_path) as one:
+        await one.create_source("j", {"s": "string", "tags": "json", "doc": "json"})
+        await one.write((0, EVENT), topic="j")
+        for text in REJECTED:
+            with pytest.raises(InvalidQueryError, match="JSON text"):
+                await select_value(one.sql, text, dialect)
+            with pytest.raises(InvalidQueryError, match="JSON text"):
+                await one.sql.plan(text, (), None, dialect=dialect)
+        assert {text: await select_value(one.sql, text, dialect) for text in ACCEPTED} == ACCEPTED
