@@ -28,6 +28,7 @@ OPEN_MS = 900_000
 # Since data format 6: users, ACLs, quotas, a computed attribute, and value indexes.
 INDEXED, USER, PASSWORD = "indexed", "alice", "wonderland"
 # Since data format 7: a registry schema, nested attributes, event time from the payload, and an edge's position.
+EDGES_FORMAT = 7
 SYNCED, SOURCE, SYNCED_COUNT = "synced", "plant", 30
 ALL_RESOURCES = (("cluster", "kafka-cluster"), ("topic", "*"), ("group", "*"), ("transactional_id", "*"))
 SINGLE_PARTITION_TOPICS = {DELETED, OLD, LATEST, MERGED, PAID, SYNCED}
@@ -116,7 +117,7 @@ def fill_transactions(node: NodeProcess) -> None:
     consumer.close()
 
 
-def fill_synced(node: NodeProcess, edge_folder: Path) -> None:
+def fill_synced(node: NodeProcess, edge: NodeProcess) -> None:
     """Register a schema, and deliver nested records from an edge to a stream that takes its time from them."""
     HTTP.post(f"http://{node.http}/subjects/prices-value/versions", json={"schema": '"double"'}).raise_for_status()
     schema = {"level": "double from reading.level", "at": "timestamp from reading.at"}
@@ -124,8 +125,9 @@ def fill_synced(node: NodeProcess, edge_folder: Path) -> None:
     _request(node, "POST", "topics", {"name": SYNCED, "partitions": 1, "schema": schema, "configs": configs})
     readings = [{"reading": {"at": BEGIN_MS + number, "level": number / 2}} for number in range(SYNCED_COUNT)]
     rows = [(None, json.dumps(one).encode(), [], BEGIN_MS - 1) for one in readings]
-    edge = NodeProcess(edge_folder, environment={"no_proxy": "127.0.0.1"}).start()
+    edge.environment["no_proxy"] = "127.0.0.1"
     try:
+        edge.start()
         _request(edge, "POST", "topics", {"name": SYNCED, "partitions": 1})
         _request(edge, "PUT", f"topics/{SYNCED}/sync", {"url": f"http://{node.http}", "source": SOURCE})
         for part in (rows[:20], rows[20:]):
@@ -214,7 +216,7 @@ def read_results(node: NodeProcess) -> dict[str, object]:
     if INDEXED in topics:
         found[INDEXED] = _read_secured(node)
     if SYNCED in topics:
-        found[SYNCED] = _read_synced(node)
+        found[SYNCED] = read_synced(node)
     for group, offsets in GROUPS.items():
         consumer = Consumer({"bootstrap.servers": node.kafka, "group.id": group})
         committed = _fetch_committed(consumer, [TopicPartition(*tp) for tp in offsets])
@@ -397,7 +399,7 @@ def _read_secured(node: NodeProcess) -> dict[str, object]:
     }
 
 
-def _read_synced(node: NodeProcess) -> dict[str, object]:
+def read_synced(node: NodeProcess) -> dict[str, object]:
     """Return the registered schema, the position of the edge, and aggregates of its records."""
     (source,) = _request(node, "GET", f"topics/{SYNCED}/sources").json()["sources"]
     (row,) = _request(node, "GET", f"topics/{SYNCED}/aggregate?agg=count,sum(level),max(at),max(_ts)").json()["rows"]

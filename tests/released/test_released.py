@@ -1,20 +1,17 @@
 """Upgrade compatibility: data directories written by released versions return the same data and accept new writes."""
 
-import json
 import shutil
-import tarfile
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 from tests.support.polling import wait_until
 from tests.support.s3_servers import S3Server
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
-from timesplit.cli import program
 
 from . import tiered
+from .clients import run_command
 from .contents import (
     DELETED,
     PAID,
@@ -26,46 +23,40 @@ from .contents import (
     seal,
     sealed_count,
 )
+from .samples import FORMATS, HERE, NEWEST, extract, extract_directories, list_cases, list_commits
+from .write import PARTS
 
-HERE = Path(__file__).parent
-RELEASES = sorted(path.name for path in HERE.iterdir() if (path / "1-nodes.json").exists())
-TIERED_RELEASES = sorted(path.parent.name for path in HERE.glob("*/tiered.tar.xz"))
-OLDEST, NEWEST = "ef58cbe", "3fdef235"
-# NEWEST is the last release. `make test` reads a cluster of NEWEST and a single node of the others. It also writes to
-# the single nodes of OLDEST and NEWEST and restarts them. `make evidence` does that with all other directories.
+# `make test-system` reads a cluster of the last release, and writes to single nodes of the first and the last release.
+# Of each other release, it reads a single node. `make evidence` writes to all other directories.
+NEWEST_OF_FORMAT = {FORMATS[commit]: commit for commit in list_commits("1-nodes")}
+OLDEST, *BETWEEN, _ = NEWEST_OF_FORMAT.values()
+READ_ONLY = [*((commit, 1) for commit in BETWEEN), (NEWEST, 3)]
 WRITTEN = [(OLDEST, 1), (NEWEST, 1)]
-READ_ONLY = [(release, 3 if release == NEWEST else 1) for release in RELEASES if release != OLDEST]
 DIRECTORIES = [
-    pytest.param(release, count, marks=() if (release, count) in WRITTEN else pytest.mark.evidence)
-    for release in RELEASES
+    pytest.param(commit, count, marks=() if (commit, count) in WRITTEN else pytest.mark.evidence)
     for count in (1, 3)
+    for commit in list_commits(f"{count}-nodes")
 ]
 
 
-def extract(release: str, node_count: int, folder: Path) -> dict:
-    """Extract a released directory, and return the results that the release read from it."""
-    with tarfile.open(HERE / release / f"{node_count}-nodes.tar.xz") as archive:
-        archive.extractall(folder)
-    return json.loads((HERE / release / f"{node_count}-nodes.json").read_text())
+def test_every_released_format_has_a_directory_and_the_last_release_has_all_parts() -> None:
+    assert {path.parent.name for path in HERE.glob("*/*.tar.xz")} == FORMATS.keys()
+    assert NEWEST_OF_FORMAT.keys() == set(FORMATS.values())
+    assert [part for part in PARTS if NEWEST not in list_commits(part)] == []
 
 
-def test_there_are_released_directories() -> None:
-    assert "ef58cbe" in RELEASES
-    assert TIERED_RELEASES
-
-
-@pytest.mark.parametrize(("release", "node_count"), READ_ONLY)
-def test_a_released_directory_returns_the_same_data(release: str, node_count: int, tmp_path: Path) -> None:
-    expected = extract(release, node_count, tmp_path)
+@pytest.mark.parametrize(("commit", "node_count"), READ_ONLY)
+def test_a_released_directory_returns_the_same_data(commit: str, node_count: int, tmp_path: Path) -> None:
+    expected = extract_directories(commit, node_count, tmp_path)
     with ProcessCluster(tmp_path, count=node_count) as cluster:
         for node in cluster.start().nodes.values():
             assert read_results(node) == expected
     shutil.rmtree(tmp_path)
 
 
-@pytest.mark.parametrize(("release", "node_count"), DIRECTORIES)
-def test_a_released_directory_keeps_its_data_and_accepts_writes(release: str, node_count: int, tmp_path: Path) -> None:
-    expected = extract(release, node_count, tmp_path)
+@pytest.mark.parametrize(("commit", "node_count"), DIRECTORIES)
+def test_a_released_directory_keeps_its_data_and_accepts_writes(commit: str, node_count: int, tmp_path: Path) -> None:
+    expected = extract_directories(commit, node_count, tmp_path)
     with ProcessCluster(tmp_path, count=node_count) as cluster:
         cluster.start()
         for node in cluster.nodes.values():
@@ -92,18 +83,12 @@ def test_a_released_directory_keeps_its_data_and_accepts_writes(release: str, no
     shutil.rmtree(tmp_path)
 
 
-def run_command(*arguments: str) -> None:
-    done = CliRunner().invoke(program, arguments, standalone_mode=False, catch_exceptions=False)
-    assert (done.return_value or done.exit_code) == 0, done.output
-
-
-@pytest.mark.parametrize("release", TIERED_RELEASES)
+@pytest.mark.parametrize("commit", list_cases("tiered"))
 def test_a_released_directory_reads_its_bucket_and_continues_its_materialized_views(
-    release: str, moto_server: S3Server, tmp_path: Path
+    commit: str, moto_server: S3Server, tmp_path: Path
 ) -> None:
-    with tarfile.open(HERE / release / "tiered.tar.xz") as archive:
-        archive.extractall(tmp_path)
-    bucket, data, objects = tiered.create_bucket(moto_server, release), tmp_path / "data", tmp_path / "bucket"
+    extract(commit, "tiered", tmp_path)
+    bucket, data, objects = tiered.create_bucket(moto_server, commit), tmp_path / "data", tmp_path / "bucket"
     for path in filter(Path.is_file, objects.rglob("*")):
         bucket.write(str(path.relative_to(objects)), path.read_bytes())
     run_command("check", str(data))

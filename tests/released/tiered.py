@@ -16,6 +16,7 @@ from tests.support.remote_processes import EVICT_ALL, POLL_S, call
 from tests.support.s3_servers import S3Server, ServedBucket
 from tests.support.server_process import NodeProcess
 
+from .clients import query
 from .contents import READER_SETTINGS, seal
 
 TOPIC = "readings"
@@ -41,8 +42,8 @@ def create_bucket(server: S3Server, release: str) -> ServedBucket:
 
 def fill_tiered(node: NodeProcess) -> None:
     call(node, "POST", "/topics", {"name": TOPIC, "schema": {"n": "long"}, "configs": CONFIGS})
-    for name, query in VIEWS.items():
-        call(node, "POST", "/sql", {"q": f"CREATE MATERIALIZED VIEW {name} WITH ('retention.ms' = '-1') AS {query}"})
+    for name, select in VIEWS.items():
+        call(node, "POST", "/sql", {"q": f"CREATE MATERIALIZED VIEW {name} WITH ('retention.ms' = '-1') AS {select}"})
     for first, end in zip((0, *SPLIT_ENDS), SPLIT_ENDS, strict=False):
         insert_events(node, first, end)
         seal(node, TOPIC)
@@ -83,7 +84,7 @@ def check_views(node: NodeProcess, count: int) -> None:
     for name, rows in expected.items():
         assert [(timestamp_ms, value["n"]) for timestamp_ms, value in _consume(node, name, len(rows))] == rows
         assert _select(node, name) == rows
-    states = _query(node, "SELECT name, state, missed_count FROM information_schema.materialized_views ORDER BY name")
+    states = query(node, "SELECT name, state, missed_count FROM information_schema.materialized_views ORDER BY name")
     assert states == [(name, "running", 0) for name in sorted(VIEWS)]
 
 
@@ -95,12 +96,8 @@ def _make_value(number: int) -> dict[str, object]:
     return {"n": number, "padding": "x" * PADDING_BYTES if number < SPLIT_ENDS[0] else ""}
 
 
-def _query(node: NodeProcess, statement: str) -> list[tuple]:
-    return [tuple(row.values()) for row in call(node, "POST", "/sql?format=json", {"q": statement})["rows"]]
-
-
 def _select(node: NodeProcess, topic: str) -> list[tuple]:
-    return _query(node, f"SELECT epoch_ms(_ts), n FROM {topic} ORDER BY _ts")
+    return query(node, f"SELECT epoch_ms(_ts), n FROM {topic} ORDER BY _ts")
 
 
 def _consume(node: NodeProcess, topic: str, count: int) -> list[tuple[int, dict]]:

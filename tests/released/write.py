@@ -1,28 +1,32 @@
-"""Write the data directories that later versions must be able to open: `python -m tests.released.write NAME [PART...]`.
+"""Write the samples that later versions must read: `python -m tests.released.write COMMIT [PART...] [--python PATH]`.
 
-Run it on the released commit, with that commit as NAME. It writes these parts, by default all, into `NAME/` beside this
-file. Packing and merging take several minutes.
+The nodes, commands and workers run the product code of COMMIT, which comes from the repository's history, so the
+checkout can be at any later commit. `FORMATS` in `samples.py` must list COMMIT. By default, the command writes all
+parts into the folder `COMMIT/` beside this file. Packing and merging take several minutes.
 
 - `1-nodes`: the directory of a single node that has a torn log tail, and the expected read results
 - `3-nodes`: the directories of a three-node cluster, and the expected read results
 - `tiered`: the directory of a single node with materialized views, and the bucket with its evicted history
+- `views`: the directory of a single node with materialized views of each kind
+- `backup`: a backup with two generations, and the expected read results
+- `cep`: the directory of a single node with the state of a stopped `cep` app, and the rows that the app must publish
 """
 
-import json
+import argparse
 import sys
-import tarfile
 import tempfile
-from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
 from tests.support.polling import wait_until
 from tests.support.s3_servers import run_moto
 from tests.support.server_cluster import ProcessCluster
-from tests.support.server_process import NodeProcess
 
 from . import tiered
+from .backup import write_backup
+from .cep_state import write_cep
 from .contents import (
+    EDGES_FORMAT,
     fill,
     fill_packed,
     fill_secured,
@@ -32,43 +36,44 @@ from .contents import (
     read_results,
     tear_tail,
 )
+from .samples import FORMATS, SMALL_LOGS, ReleasedCode, write_archive, write_expected
+from .views import write_views
 
-HERE = Path(__file__).parent
-# The smallest allowed sizes, because most of a segment is zeros.
-ENVIRONMENT = {"TIMESPLIT_SEGMENT_BYTES": str(1 << 20), "TIMESPLIT_LOG_KEEP_BYTES": str(4 << 20)}
 MAINTENANCE_TIMEOUT_S = 600.0
 
 
-def write(name: str, node_count: int) -> None:
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        ProcessCluster(Path(folder), count=node_count, environment=ENVIRONMENT) as cluster,
-    ):
+def write_directories(code: ReleasedCode, folder: Path, node_count: int) -> None:
+    with ProcessCluster(folder, count=node_count, environment=SMALL_LOGS) as cluster:
+        for node in cluster.nodes.values():
+            code.install(node)
         cluster.start()
         fill(cluster.nodes[1])
         fill_transactions(cluster.nodes[1])
         fill_packed(cluster.nodes[1])
-        fill_synced(cluster.nodes[1], Path(folder) / "edge")
+        if code.data_format >= EDGES_FORMAT:
+            fill_synced(cluster.nodes[1], code.create_node(folder / "edge"))
         fill_secured(cluster.nodes[1])
         wait_until(
             lambda: all(map(is_maintenance_done, cluster.nodes.values())),
             deadline_s=MAINTENANCE_TIMEOUT_S,
             what="packs and merged runs",
+            pause_s=1,
         )
         expected = read_results(cluster.nodes[1])
-        cluster.kill_all()
-        if node_count == 1:
-            print("torn:", tear_tail(Path(folder) / "node1" / "shards"))
-        target = HERE / name / f"{node_count}-nodes"
-        write_archive(target, [node.data for node in cluster.nodes.values()])
-        Path(f"{target}.json").write_text(json.dumps(expected, indent=1, ensure_ascii=False) + "\n")
+    # Leaving the cluster has killed its nodes, so the next start replays their logs.
+    if node_count == 1:
+        print("torn:", tear_tail(folder / "node1" / "shards"))
+    write_archive(code.commit, f"{node_count}-nodes", [node.data for node in cluster.nodes.values()])
+    write_expected(code.commit, f"{node_count}-nodes", expected)
 
 
-def write_tiered(name: str) -> None:
-    with tempfile.TemporaryDirectory() as folder, run_moto(Path(folder) / "moto") as server:
-        bucket, data, objects = tiered.create_bucket(server, name), Path(folder) / "data", Path(folder) / "bucket"
-        node = NodeProcess(data, "--host", "released", environment=ENVIRONMENT | bucket.node_environment()).start()
+def write_tiered(code: ReleasedCode, folder: Path) -> None:
+    with run_moto(folder / "moto") as server:
+        bucket, objects = tiered.create_bucket(server, code.commit), folder / "bucket"
+        node = code.create_node(folder / "data", bucket.node_environment())
+        node.options = ("--host", "released")
         try:
+            node.start()
             tiered.fill_tiered(node)
             tiered.check_views(node, tiered.STORED_COUNT)
             wait_until(
@@ -85,24 +90,29 @@ def write_tiered(name: str) -> None:
         for key in bucket.list_objects():
             (objects / key).parent.mkdir(parents=True, exist_ok=True)
             (objects / key).write_bytes(bucket.read(key))
-        for path in filter(Path.is_file, [*data.rglob("*"), *objects.rglob("*")]):
-            assert folder.encode() not in path.read_bytes(), f"{path} contains a path of this machine"
-        write_archive(HERE / name / "tiered", [data, objects])
+    write_archive(code.commit, "tiered", [node.data, objects])
 
 
-def write_archive(target: Path, folders: Iterable[Path]) -> None:
-    def remove_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
-        member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
-        return member
+PARTS = {
+    "1-nodes": partial(write_directories, node_count=1),
+    "3-nodes": partial(write_directories, node_count=3),
+    "tiered": write_tiered,
+    "views": write_views,
+    "backup": write_backup,
+    "cep": write_cep,
+}
 
-    target.parent.mkdir(exist_ok=True)
-    with tarfile.open(f"{target}.tar.xz", "w:xz", preset=9) as archive:
-        for folder in folders:
-            archive.add(folder, folder.name, filter=remove_owner)
 
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("commit", choices=FORMATS)
+    parser.add_argument("parts", nargs="*", choices=PARTS)
+    parser.add_argument("--python", default=sys.executable, help="an interpreter that has the commit's dependencies")
+    arguments = parser.parse_args()
+    for part in arguments.parts or PARTS:
+        with tempfile.TemporaryDirectory() as folder:
+            PARTS[part](ReleasedCode(arguments.commit, arguments.python), Path(folder))
 
-PARTS = {"1-nodes": partial(write, node_count=1), "3-nodes": partial(write, node_count=3), "tiered": write_tiered}
 
 if __name__ == "__main__":
-    for part in sys.argv[2:] or PARTS:
-        PARTS[part](sys.argv[1])
+    main()

@@ -156,10 +156,3 @@ class NodeProcess:
         if not found:
             raise KeyError(name)
         return total
-
-
-def node_of_checkout(data: Path, checkout: Path) -> NodeProcess:
-    """Return a node that runs the code of another checkout with this Python interpreter."""
-    node = NodeProcess(data, environment={"PYTHONPATH": str(checkout)})
-    node.folder = checkout
-    return node

@@ -8,7 +8,7 @@ import pytest
 from raft.formats import CURRENT_RELEASE
 from raft.transport.handshake import FULL_STOP_ADVICE
 from tests.released.contents import read_results
-from tests.released.test_released import extract
+from tests.released.samples import extract_directories
 from tests.support.last_release import (
     FORMAT_6_RELEASE,
     FORMAT_7_RELEASE,
@@ -122,7 +122,7 @@ def test_a_first_start_on_a_full_disk_loses_nothing_and_succeeds_once_there_is_s
         ProcessCluster(tmp_path, count=1, folders=[disk.folder]) as cluster,
     ):
         node, filler = cluster.nodes[1], disk.folder / "filler"
-        expected = extract(release, 1, disk.folder)
+        expected = extract_directories(release, 1, disk.folder)
         stored_format = persisted_format(node)
         with filler.open("wb", buffering=0) as file, suppress(OSError):
             while file.write(bytes(1 << 20)):

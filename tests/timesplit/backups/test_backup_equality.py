@@ -20,7 +20,7 @@ from sharding.streams.runs.seal_job import SealPlan
 from store.model.events import Record
 from store.records.batches import decode_records
 from store.runs.timestamp_units import microsecond_columns
-from tests.released.write_backup import PARTITION_COUNTS
+from tests.released.backup import PARTITION_COUNTS
 from tests.support.backup_nodes import BackupNodes, backup_nodes
 from timesplit.backups.erased_records import STUB_PREFIX
 from timesplit.backups.layout import SavedFile, SavedTopic, commit_backup, read_backup, verify_files
