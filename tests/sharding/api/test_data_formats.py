@@ -7,9 +7,7 @@ from sharding.api import data_formats
 from tests.support.rpcs import read_sources
 
 FEATURES = {name: number for name, number in vars(data_formats).items() if name.endswith("_MIN_FORMAT")}
-OWN_NUMBER = re.compile(
-    r"_MIN_FORMAT(: \w+)? = |min_format(: int)? ?= ?\d|(may_use|wait_for_format|wait_if_supported)\(\d"
-)
+OWN_NUMBER = re.compile(r"_MIN_FORMAT(: \w+)? = |min_format(: int)? ?= ?\d|(may_use|wait_for_format)\(\d")
 
 
 def read_other_sources():
@@ -23,6 +21,12 @@ def test_no_other_module_gives_a_feature_its_format():
 def test_every_listed_feature_is_checked_somewhere():
     used_names = set(re.findall(r"\b[A-Z_]+_MIN_FORMAT\b", "\n".join(read_other_sources().values())))
     assert used_names == set(FEATURES)
+
+
+def test_only_the_replay_of_the_catalog_checks_a_format_that_every_cluster_has():
+    old_names = [name for name, number in FEATURES.items() if number <= CURRENT_RELEASE.lowest]
+    users = {module for module, source in read_other_sources().items() if any(name in source for name in old_names)}
+    assert users == {"sharding.cluster.catalog", "sharding.cluster.remote_catalog", "sharding.topics.history_limits"}
 
 
 def test_the_features_are_in_the_order_of_their_formats_which_this_release_supports():
