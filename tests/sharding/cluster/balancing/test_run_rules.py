@@ -144,13 +144,16 @@ def test_a_former_holder_is_needed_until_current_reports_show_that_the_copy_has_
     assert catalog.list_held_topics(3) == []
 
 
-def test_a_split_whose_new_holder_is_lost_is_assigned_again_while_its_former_holder_lives():
+def test_a_split_whose_new_holder_is_lost_is_assigned_again_and_stays_on_its_former_holder():
     model = RunModel("abc", 1, 3)
     model.drain(3)
     (move,) = model.move_runs()
     model.kill(move.destination)
     model.now_ms += model.policy.replace_after_ms
-    assert [one.command.number for one in model.move_runs()] == [move.command.number]
+    model.move_runs()
+    holders = model.catalog.find_holder_record(TOPIC, move.command.number)
+    (remaining,) = {1, 2} - {move.destination}
+    assert (holders.nodes, holders.previous) == ((remaining,), (3,))
 
 
 def test_holders_change_only_by_compare_and_set_and_end_with_their_split():
