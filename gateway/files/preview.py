@@ -14,10 +14,6 @@ import numpy as np
 import orjson
 from numpy.typing import NDArray
 
-from store.inspection.column_facts import CellKind, ColumnFacts
-from store.model.declarations import Declaration
-from store.model.fields import AttributeType
-
 from .errors import UNKNOWN_VALUE, BadRowsError, FileError, FileTooLargeError
 from .nested_attributes import propose_nested
 from .options import NOW, ReadOptions, fold_name
@@ -63,7 +59,7 @@ class Preview:
 
     `conventions` has the file's decimal mark and date order, and `samples` the first values of each column. `violation`
     gives the location of the first record that the topic would reject, and the reason. `text_numbers` names the
-    attributes that are strings although their values are numbers, and `rounded` those that are doubles instead.
+    attributes that are strings although their values are numbers.
     """
 
     file: FileRecords
@@ -74,7 +70,6 @@ class Preview:
     times: TimeHistogram | None
     violation: str | None
     text_numbers: Sequence[str]
-    rounded: Sequence[str] = ()
 
 
 def preview(
@@ -130,25 +125,6 @@ def preview(
     return Preview(
         file, schema, find_conventions(file.columns), open_decisions, samples, times, violation, text_numbers
     )
-
-
-def round_text_numbers(found: Preview) -> Preview:
-    """Return the preview for a client that does not set `schema.text.numbers`, whose strings would sort as text.
-
-    Numbers are doubles, as in release 0.3. Quoted numbers, codes and the integers of a text file remain strings.
-    """
-    facts = {column.name: column.facts for column in found.file.columns}
-    schema = dict(found.schema)
-    rounded: list[str] = []
-    for name in found.text_numbers:
-        declaration = Declaration.parse(name, schema[name])
-        column = facts.get(name, ColumnFacts())
-        has_fractions = column.kinds == {CellKind.NUMBER} and column.has_point and not column.has_codes
-        # A string is lenient if the file states that its values are numbers.
-        if declaration.is_lenient or has_fractions:
-            schema[name] = replace(declaration, kind=AttributeType.DOUBLE, is_lenient=False).text
-            rounded.append(name)
-    return replace(found, schema=schema, text_numbers=(), rounded=rounded)
 
 
 def suggest_topic_name(file_name: str) -> str:

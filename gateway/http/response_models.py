@@ -385,7 +385,10 @@ class PreviewAnswer(msgspec.Struct):
 
     `questions` lists the ambiguities that the user must resolve. `part` describes where to cut the file to upload it in
     parts. `violation` names the first record that the topic would reject, and the reason. `warnings` names
-    content that would not be stored. `text_numbers` is the value for the new topic's setting `schema.text.numbers`.
+    content that would not be stored.
+
+    `schema` and `configs` are a proposal for a new topic. `text_numbers` lists its string attributes that hold numbers,
+    and `configs` then has that list as the setting `schema.text.numbers`.
     """
 
     format: str
@@ -406,6 +409,7 @@ class PreviewAnswer(msgspec.Struct):
     part: dict[str, object] | None
     warnings: list[str] = []
     text_numbers: list[str] = []
+    configs: dict[str, str] = {}
 
 
 class StandingAnswer(msgspec.Struct):

@@ -2,17 +2,23 @@
 
 import io
 import json
+from decimal import Decimal
+from itertools import product
+from pathlib import Path
 from urllib.parse import urlencode
 
+import httpx
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
 from sharding.access.interfaces import Operation
+from sharding.topics.configs import TEXT_NUMBERS
 from tests.gateway.http.test_app import API, ApiHarness, assert_problem, run
 from tests.gateway.http.test_authorization import BOB, make_secured_api
 from tests.sharding.access.samples import acl
 from tests.support.asgi import AsgiResponse
+from tests.support.time_nodes import time_nodes
 
 PREVIEW = f"{API}/preview"
 CSV = b"at,place,n\n1767605400,Roof,1\n1767605460,Yard,x\n1767605520,Roof,3\n1767605580,Roof,4\n"
@@ -40,15 +46,66 @@ def test_columns_types_and_times_are_proposed() -> None:
         (b"id;place\n1234567890123456789,01;Roof\n1234567890123456789,02;Yard\n", ["id"]),
     ],
 )
-def test_long_numbers_are_strings_only_for_a_client_that_marks_them(content: bytes, names: list[str]) -> None:
-    rounded = preview(content, time="now").json()
-    marked = preview(content, time="now", text_numbers="true").json()
-    assert (rounded["text_numbers"], rounded["columns"][0]["type"]) == ([], "double")
-    assert (marked["text_numbers"], marked["warnings"]) == (names, [])
-    for name, warning in zip(names, rounded["warnings"], strict=True):
-        assert rounded["schema"][name] in {"double", f"double from {name}"}
-        assert f"attribute {name} " in warning
-        assert marked["schema"][name].startswith("string")
+def test_long_numbers_are_proposed_as_strings_with_their_setting(content: bytes, names: list[str]) -> None:
+    found = preview(content, time="now").json()
+    assert (found["text_numbers"], found["columns"][0]["type"]) == (names, "string")
+    assert json.loads(found["configs"][TEXT_NUMBERS]) == sorted(names)
+    assert all(found["schema"][name].startswith("string") for name in names)
+    (warning,) = found["warnings"]
+    assert ", ".join(names) in warning
+    assert TEXT_NUMBERS in warning
+    assert preview(content, time="now", text_numbers="true").json() == found | {"warnings": []}
+
+
+def test_a_client_that_declines_text_numbers_must_choose_their_types() -> None:
+    content, options = b"id\n18446744073709551615\n9\n", {"time": "now", "text_numbers": "false"}
+    assert_problem(preview(content, **options), 400, "numbers in id")
+    assert preview(content, **options, schema='{"id": "double"}').json()["schema"] == {"id": "double"}
+    plain = preview(b"id\n9\n", **options).json()
+    assert (plain["schema"], plain["configs"], plain["warnings"]) == ({"id": "long"}, {}, [])
+
+
+def write_parquet(table: pa.Table) -> bytes:
+    content = io.BytesIO()
+    pq.write_table(table, content)
+    return content.getvalue()
+
+
+async def test_a_topic_with_the_proposed_schema_keeps_all_digits_even_without_the_setting(tmp_path: Path) -> None:
+    ids = ["18446744073709551615", "18446744073709551614", "9"]
+    amounts = ["1234567890123456789.01", "1234567890123456789.02", "9.50"]
+    german = "n;place\n" + "".join(f"{one.replace('.', ',')};Roof\n" for one in amounts)
+    lines, parquet = "application/x-ndjson", "application/vnd.apache.parquet"
+    files = [
+        ("text/csv", "\n".join(["n", *ids]).encode(), "n", ids),
+        ("text/csv", "\n".join(["n", *amounts]).encode(), "n", amounts),
+        ("text/csv", german.encode(), "n", amounts),
+        (lines, "".join(f'{{"n":{one}}}\n' for one in ids).encode(), "n", ids),
+        (lines, "".join(f'{{"n":{one}}}\n' for one in amounts).encode(), "n", amounts),
+        (lines, "".join(f'{{"n":"{one}"}}\n' for one in ids).encode(), "n", ids),
+        (lines, "".join(f'{{"a":{{"n":{one}}}}}\n' for one in ids).encode(), "a.n", ids),
+        (parquet, write_parquet(pa.table({"n": pa.array(map(int, ids), pa.uint64())})), "n", ids),
+        (parquet, write_parquet(pa.table({"n": pa.array(map(Decimal, amounts))})), "n", amounts),
+    ]
+    async with (
+        time_nodes(tmp_path, 1, has_listeners=True) as nodes,
+        httpx.AsyncClient(base_url=f"http://{nodes.addresses[1][1]}{API}", timeout=60, trust_env=False) as client,
+    ):
+        for index, ((media_type, content, column, expected), has_setting) in enumerate(product(files, (True, False))):
+            proposal = (await client.post("/preview?time=now", content=content)).json()
+            topic = {"name": f"t{index}", "partitions": 1, "schema": proposal["schema"]}
+            if has_setting:
+                topic["configs"] = proposal["configs"]
+            (await client.post("/topics", json=topic)).raise_for_status()
+
+            path, headers = f"/topics/t{index}", {"Content-Type": media_type}
+            (await client.post(f"{path}/records?time=now", content=content, headers=headers)).raise_for_status()
+            rows = (await client.get(f"{path}/events?format=json&strict=true")).json()["rows"]
+            values = [row[column] for row in rows]
+            if not has_setting:
+                # Only the setting makes an upload change the file's decimal mark.
+                values = [one.replace(",", ".") for one in values]
+            assert values == expected, (content, proposal["schema"], has_setting)
 
 
 def test_ambiguities_are_returned_with_their_options() -> None:
@@ -71,11 +128,10 @@ def test_a_partial_file_ends_at_its_last_complete_record() -> None:
 
 
 def test_parquet_is_previewed_as_a_whole() -> None:
-    content = io.BytesIO()
-    pq.write_table(pa.table({"time": pa.array([1_767_605_400_000], pa.timestamp("ms")), "n": [1]}), content)
-    found = preview(content.getvalue()).json()
+    content = write_parquet(pa.table({"time": pa.array([1_767_605_400_000], pa.timestamp("ms")), "n": [1]}))
+    found = preview(content).json()
     assert (found["format"], found["time"], found["part"]) == ("parquet", "time", None)
-    assert_problem(preview(content.getvalue()[:100], part="true"), 400, "parquet format cannot be read in parts")
+    assert_problem(preview(content[:100], part="true"), 400, "parquet format cannot be read in parts")
 
 
 @pytest.mark.parametrize(
@@ -84,6 +140,7 @@ def test_parquet_is_previewed_as_a_whole() -> None:
         ({"form": "csv"}, "Unknown parameter 'form'"),
         ({"unit": "s"}, "unit requires the time"),
         ({"unit": "h", "time": "at"}, "unit: 'h' must be one of 'ns', 'us', 'ms', 's'"),
+        ({"text_numbers": "yes"}, "true or false"),
         ({"schema": "[1]"}, "schema: "),
         ({"schema": '{"n": "number"}'}, "number"),
         ({"time": "when"}, "there is no column 'when'"),
