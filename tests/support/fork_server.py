@@ -100,6 +100,7 @@ class ForkServer:
         self._connections = connections or {}
         self._templates = {*(connections or PRELOADED)}
         self._environment = dict(os.environ)
+        self._import_paths = [str(ROOT), *filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))]
         self._lock = threading.Lock()
         self._owner = os.getpid()
 
@@ -123,7 +124,7 @@ class ForkServer:
             and all(options[name] is None for name in ("executable", "preexec_fn", "gid", "gids", "uid"))
             and options["umask"] == options["process_group"] == -1
             and (folder == ROOT or not (folder / "timesplit").exists())
-            and {*environment.get("PYTHONPATH", "").split(os.pathsep)} <= {"", str(ROOT)}
+            and {*environment.get("PYTHONPATH", "").split(os.pathsep)} <= {"", *self._import_paths}
             and all(
                 value == self._environment.get(name)
                 for name, value in environment.items()
@@ -165,7 +166,7 @@ class ForkServer:
             os.posix_spawn(
                 sys.executable,
                 [sys.executable, "-P", __file__, template],
-                self._environment | single_threaded | {"PYTHONPATH": str(ROOT)},
+                self._environment | single_threaded | {"PYTHONPATH": os.pathsep.join(self._import_paths)},
                 file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)],
             )
         return ours
