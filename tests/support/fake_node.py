@@ -7,6 +7,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from types import SimpleNamespace
 
+from raft.formats import CURRENT_RELEASE
 from sharding.api.admission import QueryAdmission
 from sharding.api.buffers import BufferState, Flushed
 from sharding.api.cluster import (
@@ -743,11 +744,18 @@ class FakeCluster(FakeService):
         return frozenset(self._node.offline)
 
     async def describe(self) -> ClusterDescription:
+        highest = CURRENT_RELEASE.highest
         if self._node.described is not None:
             return self._node.described
         nodes = [
             NodeDescription(
-                address=one, host="rack", disk_id="disk", incarnation=1, is_live=True, release="0.1.0", format_known=3
+                address=one,
+                host="rack",
+                disk_id="disk",
+                incarnation=1,
+                is_live=True,
+                release="0.1.0",
+                format_known=highest,
             )
             for one in self.nodes()
         ]
@@ -763,7 +771,7 @@ class FakeCluster(FakeService):
             replicas=[replica],
         )
         return ClusterDescription(
-            cluster_id=self._node.cluster_id, node_id=7, controller_id=7, format=3, nodes=nodes, shards=[shard]
+            cluster_id=self._node.cluster_id, node_id=7, controller_id=7, format=highest, nodes=nodes, shards=[shard]
         )
 
     def event_history(self) -> ClusterHistory:
