@@ -2,10 +2,11 @@
 
 import pytest
 
-from sharding.streams.runs import merger, seal_runner
+from sharding.streams.runs.historic_splits import HistoricSplit
 from store.model.events import ALL_TIME, Record, TimeRange
 from tests.gateway.registry.test_decoding import T0
 from tests.gateway.registry.test_schema_evolution import NEW, OLD, apply_command, create, total
+from tests.query.sql.old_runs import seal_as_format_7
 from tests.sharding.streams.runs.test_tiering import short_pauses, wait_for_storage  # noqa: F401 - a fixture
 from tests.sharding.sync.test_writer_schemas import open_sides
 from tests.support.backup_nodes import backup_nodes
@@ -35,8 +36,9 @@ async def seal_each(client, values):
 
 
 async def test_evicted_runs_from_before_format_8_warn_until_the_attribute_is_bound(tmp_path, monkeypatch):
-    for module in (seal_runner, merger):
-        monkeypatch.setattr(module, "MISTYPED_COUNTS_MIN_FORMAT", 99)
+    seal_as_format_7(monkeypatch)
+    # The merger would rewrite the runs before they are evicted.
+    monkeypatch.setattr(HistoricSplit, "predates_writers", lambda _: False)
     async with spread_cluster(tmp_path, 1, MemoryBucket().settings()) as nodes:
         client = RegistryClient(nodes[1].assembly)
         configs = {**CONFIGS, "remote.storage.enable": "true", "local.retention.ms": "0"}

@@ -12,7 +12,8 @@ from gateway.registry.writer_schemas import BuiltInSchemas
 from sharding.api.topics import NewTopic
 from sharding.errors import SchemaUnavailableError
 from sharding.streams import missing_schemas, schema_lookup
-from sharding.streams.runs import merger, seal_runner
+from sharding.streams.runs import merger
+from sharding.streams.runs.historic_splits import HistoricSplit
 from sharding.topics.configs import parse_topic_schema
 from store.errors import RegistryAwayError
 from store.model import source_configs
@@ -20,6 +21,7 @@ from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.queries import AggregateQuery, Function, Measure
 from store.model.schema import Schema
 from tests.gateway.registry.test_decoding import T0, append_final, open_node
+from tests.query.sql.old_runs import seal_as_format_7
 from tests.support.built_in_registry import RegistryClient, record_schema
 from tests.support.node_cluster import node_cluster
 from tests.support.partitions import append_with_retry
@@ -172,8 +174,8 @@ async def test_runs_from_before_format_8_are_rewritten_with_their_writers(tmp_pa
         services, ids = client.node.time, [await client.register("t-value", one) for one in (OLD, NEW)]
         history = services.topics.by_id[topic_id := client.node.topics.get("t").topic_id.bytes].history
         with monkeypatch.context() as before_format_8:
-            for module in (seal_runner, merger):
-                before_format_8.setattr(module, "MISTYPED_COUNTS_MIN_FORMAT", 99)
+            seal_as_format_7(before_format_8)
+            before_format_8.setattr(HistoricSplit, "predates_writers", lambda _: False)
             await append_final(client, prefix(ids[0]) + b"\x02")
             await client.node.streams.get("t").seal()
             assert history.published[0].writers == []
