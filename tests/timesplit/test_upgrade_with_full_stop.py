@@ -23,7 +23,6 @@ from tests.support.last_release import (
 from tests.support.polling import wait_until
 from tests.support.server_cluster import ProcessCluster
 from tests.support.small_disk import KINDS, small_disk
-from tests.support.tiers import sampled
 from tests.timesplit.test_rolling_upgrade import is_healthy, persisted_format, read_startup_error, reported_format
 from tests.timesplit.test_upgrade_from_release import fetch, insert, read_numbers
 
@@ -43,7 +42,24 @@ def start_old_cluster(cluster, release):
     insert(cluster.nodes[1], "s", range(10))
 
 
-@pytest.mark.parametrize("release", sampled(FORMATS, quick_count=1))
+def test_a_node_exits_beside_an_old_node_and_then_upgrades_the_cluster_without_its_third_node(tmp_path):
+    expected = extract_directories(FORMAT_10_RELEASE, 3, tmp_path)
+    with ProcessCluster(tmp_path) as cluster:
+        old, new, _ = cluster.nodes.values()
+        use_source(old, export_last_release(FORMAT_10_RELEASE))
+        old.spawn()
+        assert FULL_STOP_ADVICE in read_startup_error(new)
+        assert (old.process.poll(), persisted_format(new)) == (None, 10)
+
+        old.kill()
+        use_source(old, ROOT)
+        cluster.start(1, 2)
+        assert reported_format(new) == CURRENT_RELEASE.highest
+        assert read_results(new) == expected
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("release", FORMATS)
 def test_a_node_that_is_upgraded_too_early_is_rejected_and_a_full_stop_then_upgrades_all(release, tmp_path):
     with ProcessCluster(tmp_path) as cluster:
         start_old_cluster(cluster, release)
