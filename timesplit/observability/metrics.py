@@ -206,7 +206,7 @@ def collect_transaction_metrics(node: Node, now_ms: int) -> Iterable[MetricSampl
     oldest_s = max(0, now_ms - min(begun_ms, default=now_ms)) / 1_000
     yield MetricSample(name="transactions_open", help="Open transactions.", value=len(begun_ms))
     yield MetricSample(name="transaction_oldest_seconds", help="Age of the oldest open transaction.", value=oldest_s)
-    counts = node.transaction_counts
+    counts = node.transactions.counts
     for outcome, count in (("committed", counts.committed), ("aborted", counts.aborted)):
         labels = {"outcome": outcome}
         yield MetricSample(

@@ -125,7 +125,7 @@ async def test_a_transaction_that_times_out_is_logged_and_counted(caplog: pytest
         for one in (late, quick):
             await one.write(topic, 0, member.rows(b"a"), member.now_ms())
         await quick.end(is_commit=True)
-        counts = member.node.transaction_counts
+        counts = member.node.transactions.counts
         await cluster.until(lambda: counts == TransactionCounts(committed=1, aborted=1, timed_out=1), what="both ended")
         (logged,) = [line for line in caplog.messages if f"'late-app' (producer {identity.producer_id})" in line]
         assert "1000 ms" in logged
