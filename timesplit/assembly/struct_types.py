@@ -13,6 +13,8 @@ from ..package_layout import IS_CHECKOUT, LAYERS
 
 # Beside an installed package, a module called `store` or `query` belongs to the program.
 _OWN_PACKAGES: Final = frozenset(("timesplit", *LAYERS) if IS_CHECKOUT else ("timesplit",))
+# A start calls `prepare_decoders` several times, and the types that cannot be decoded would be inspected each time.
+_prepared_types: Final = set[type[msgspec.Struct]]()
 
 
 def prepare_decoders() -> None:
@@ -25,7 +27,10 @@ def prepare_decoders() -> None:
     while pending:
         struct_type = pending.pop()
         pending += struct_type.__subclasses__()
+        if struct_type in _prepared_types:
+            continue
         package = struct_type.__module__.partition(".")[0]
         if package in _OWN_PACKAGES:
             with suppress(Exception):  # a type that is never decoded
                 msgspec.msgpack.Decoder(struct_type)
+            _prepared_types.add(struct_type)
