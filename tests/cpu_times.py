@@ -16,8 +16,8 @@ import pytest
 LISTED_COUNT = 25
 # Measuring the descendants costs more than most tests, and finding them costs more still. A test that ends within these
 # intervals leaves their time to a later test.
-MEASURE_INTERVAL_S = 0.1
-SEARCH_INTERVAL_S = 2.0
+MEASURE_INTERVAL_S = 0.25
+SEARCH_INTERVAL_S = 5.0
 
 _cpu_s, _wall_s = Counter(), Counter()
 

@@ -19,7 +19,13 @@ def test_the_cloud_gets_every_summary_once_after_an_outage_and_no_reading() -> N
     command = [sys.executable, "-m", "examples.edge_to_cloud", "--peer-ports", *map(str, free_ports(3))]
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     with subprocess.Popen(
-        command, cwd=ROOT, env=environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0
+        command,
+        cwd=ROOT,
+        env=environment,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        start_new_session=True,
     ) as example:
         try:
             output, _ = example.communicate(timeout=280)

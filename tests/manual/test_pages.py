@@ -1,6 +1,7 @@
 """The manual's programs and commands run with the documented output, and its links resolve."""
 
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -23,22 +24,32 @@ CEP_SETUP_LINK = "(getting-started.md#start-a-node-and-produce-events)"
 LINK = re.compile(r"\]\(([^)#\s]*)(?:#([^)\s]+))?\)")
 
 
+def name_page(page: Path) -> str:
+    return str(page.relative_to(DOCS))
+
+
 @pytest.mark.clients
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
-    "page",
-    [pytest.param(page, marks=[pytest.mark.evidence] * (page in SLOW_PAGES)) for page in RUNNABLE_PAGES],
-    ids=lambda page: str(page.relative_to(DOCS)),
+    ("page", "may_fork"),
+    [
+        *(pytest.param(page, True, id=name_page(page)) for page in RUNNABLE_PAGES if page not in SLOW_PAGES),
+        *(
+            pytest.param(page, False, id=f"{name_page(page)}-exec", marks=pytest.mark.evidence)
+            for page in RUNNABLE_PAGES
+        ),
+    ],
 )
-def test_the_examples_of_a_manual_page_run_as_documented(page: Path, tmp_path: Path) -> None:
+def test_the_examples_of_a_manual_page_run_as_documented(page: Path, may_fork: bool, tmp_path: Path) -> None:
     if CEP_SETUP_LINK in (text := page.read_text()):
         first_page = (page.parent / "getting-started.md").read_text()
         setup = first_page.split("## Start a node and produce events")[1].split("\n## ")[0]
         page = tmp_path / page.name
         page.write_text(setup + text)
-    assert follow(page, tmp_path)
+    assert follow(page, tmp_path, may_fork=may_fork)
 
 
+@cache
 def anchors(page: Path) -> set[str]:
     """Return the anchors that GitHub generates for the page's headings."""
     headings = re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)

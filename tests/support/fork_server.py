@@ -33,6 +33,7 @@ ROOT = Path(__file__).parents[2]
 NODE_PROGRAMS = (
     "timesplit serve ",
     "timesplit.workers ",
+    "examples.edge_to_cloud ",
     "tests.support.early_catch_up serve ",
     "tests.support.low_file_limit serve ",
 )
@@ -58,6 +59,9 @@ PRELOADED = {
         "timesplit.server.security",
         "timesplit.assembly.sql",
         "anyio._backends._asyncio",
+        "anyio._core._signals",
+        "encodings.idna",
+        "uvicorn.lifespan.off",
         "uvloop",
         "raft.syncobj.core",
         "pyarrow.parquet",
@@ -82,7 +86,7 @@ PRELOADED = {
 }
 # Prefixes of the variables that take effect when the interpreter starts or a module is imported.
 STARTUP_VARIABLES = ("PYTHON", "LD_", "LANG", "LC_", "TZ", "TIMESPLIT_PURE", "COVERAGE_")
-HARMLESS_VARIABLES = ("PYTHONPATH", "PYTHONFAULTHANDLER", "PYTHONDONTWRITEBYTECODE")
+HARMLESS_VARIABLES = ("PYTHONPATH", "PYTHONFAULTHANDLER", "PYTHONDONTWRITEBYTECODE", "PYTHONUNBUFFERED")
 PR_SET_CHILD_SUBREAPER = 36
 REQUEST_BYTES_MAX = 1 << 18
 DESCRIPTORS_MAX = 16
@@ -93,12 +97,15 @@ _exit_code: object = None
 
 
 class ForkServer:
-    """One process's connections to its templates, which start on first use and exit with that process."""
+    """One process's connections to its templates, which start on first use and exit with that process.
 
-    def __init__(self, connections: dict[str, socket.socket] | None = None) -> None:
+    A forked node has a `node_template` already, and forks all programs from that one.
+    """
+
+    def __init__(self, node_template: socket.socket | None = None) -> None:
         self.is_enabled = True
-        self._connections = connections or {}
-        self._templates = {*(connections or PRELOADED)}
+        self._is_node = node_template is not None
+        self._connections = {"node": node_template} if self._is_node else {}
         self._environment = dict(os.environ)
         self._import_paths = [str(ROOT), *filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))]
         self._lock = threading.Lock()
@@ -107,8 +114,9 @@ class ForkServer:
     def install(self) -> None:
         def execute_child(process, *arguments):
             options = inspect.signature(_execute_child).bind(process, *arguments).arguments
-            if (template := _find_template(options["args"])) in self._templates and self._can_fork(options):
-                self._fork(process, options, template)
+            template = _find_template(options["args"])
+            if template is not None and self._can_fork(options):
+                self._fork(process, options, "node" if self._is_node else template)
             else:
                 _execute_child(process, *arguments)
 
@@ -215,8 +223,9 @@ def _adopt(request: dict, descriptors: list[int]) -> None:
     for descriptor, number in zip(moved, request["descriptors"], strict=True):
         os.dup2(descriptor, number)
         os.close(descriptor)
+    line_buffered = {"stdout", "stderr"} if request["environment"].get("PYTHONUNBUFFERED") else {"stderr"}
     for number, name in enumerate(("stdin", "stdout", "stderr")):
-        old, buffering = getattr(sys, name), 1 if name == "stderr" else -1
+        old, buffering = getattr(sys, name), 1 if name in line_buffered else -1
         stream = os.fdopen(number, old.mode, buffering, old.encoding, old.errors, "\n", closefd=False)
         setattr(sys, name, stream)
         setattr(sys, f"__{name}__", stream)
@@ -241,7 +250,7 @@ def _run(connection: socket.socket) -> None:
             _run(theirs)
             return
         theirs.close()
-        ForkServer({"node": ours}).install()
+        ForkServer(ours).install()
     _adopt(request, descriptors)
     if (program := sys.argv[0]) != "timesplit":
         sys.modules.pop(program, None)  # runpy warns about a module that is already imported.
@@ -267,6 +276,19 @@ def _exit_without_teardown() -> None:
             os._exit(_exit_code)
 
 
+def _compile_routes() -> None:
+    """Put the patterns of the HTTP routes into the cache of `re`. Compiling them is a sixth of a node's start."""
+    from starlette.routing import compile_path
+
+    from gateway.http.api_route import ApiRoute
+
+    for declared in gc.get_objects():
+        if type(declared) is ApiRoute:
+            _method, path = declared.name.split(" ")
+            compile_path(path)
+            compile_path(f"/api/v1{path}")
+
+
 def main() -> None:
     # The function that is registered first runs last.
     atexit.register(_exit_without_teardown)
@@ -275,6 +297,7 @@ def main() -> None:
         import_module(name)
     if sys.argv[1] == "node":
         import_module("timesplit.assembly.struct_types").prepare_decoders()
+        _compile_routes()
     else:
         for name in import_module("timesplit.cli").COMMANDS:
             import_module(f"timesplit.commands.{name}")

@@ -12,6 +12,7 @@ Every 127.0.0.1:PORT address in the page, and each default address of a node, is
 
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -28,6 +29,8 @@ STOP_DEADLINE_S = 60.0
 DEFAULTS = {"TIMESPLIT_KAFKA": "127.0.0.1:9092", "TIMESPLIT_HTTP": "127.0.0.1:8080"}
 BLOCK = re.compile(r"^```(python|toml|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
+# A `timesplit` command in which the shell would only remove quotes.
+PLAIN_COMMAND = re.compile(r"""timesplit(?:[\w ./:=,@-]|'[^']*'|"[^"$`\\]*")+""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,8 +52,11 @@ def matches_output(expected: Iterable[str], output: str) -> bool:
     return re.fullmatch("".join(parts), "".join(line + "\n" for line in _lines(output))) is not None
 
 
-def follow(page: Path, folder: Path) -> int:
-    """Run a page in `folder` and return its number of commands. A mismatch raises `AssertionError`."""
+def follow(page: Path, folder: Path, *, may_fork: bool = False) -> int:
+    """Run a page in `folder` and return its number of commands. A mismatch raises `AssertionError`.
+
+    With `may_fork`, plain `timesplit` commands run without a shell, so that the fork server starts them.
+    """
     text = page.read_text()
     found = list(dict.fromkeys([*DEFAULTS.values(), *ADDRESS.findall(text)]))
     addresses = {address: f"127.0.0.1:{port}" for address, port in zip(found, free_ports(len(found)), strict=True)}
@@ -81,7 +87,10 @@ def follow(page: Path, folder: Path) -> int:
                 if command.line.startswith("export "):
                     environment = _run_export(command.line, folder, environment)
                     continue
-                running.enter_context(_run(command, folder, environment, count))
+                arguments = ["bash", "-c", command.line]
+                if may_fork and PLAIN_COMMAND.fullmatch(command.line):
+                    arguments = [sys.executable, "-m", *shlex.split(command.line)]
+                running.enter_context(_run(command, arguments, folder, environment, count))
     return count
 
 
@@ -107,14 +116,15 @@ def _run_export(line: str, folder: Path, environment: dict[str, str]) -> dict[st
 
 
 @contextmanager
-def _run(command: Command, folder: Path, environment: dict[str, str], number: int) -> Iterator[None]:
+def _run(
+    command: Command, arguments: list[str], folder: Path, environment: dict[str, str], number: int
+) -> Iterator[None]:
     """Run a command until its output matches. A background command is stopped when the context exits."""
     log = folder / f"command-{number}.log"
     with log.open("wb") as output:
         process = subprocess.Popen(
-            ["bash", "-c", command.line],
-            cwd=folder, env=environment, stdout=output, stderr=subprocess.STDOUT, start_new_session=True,
-        )  # fmt: skip
+            arguments, cwd=folder, env=environment, stdout=output, stderr=subprocess.STDOUT, start_new_session=True
+        )
     try:
         if command.before_interrupt is not None:
             _wait_for_output(process, log, command, (*command.before_interrupt, "…"), keeps_running=True)

@@ -7,17 +7,33 @@ from threading import Event
 
 from .fake_clock import FakeClock
 
+PAUSE_S = 0.01
+# A condition that sends a request or reads a file is polled less often, so that polling uses little of a core.
+PAUSE_PER_CPU_S = 30
+PAUSE_S_MAX = 0.1
+
 _NEVER = Event()
 
 
 def wait_until(
-    condition: Callable[[], object], *, deadline_s: float = 90.0, what: str = "the condition", pause_s: float = 0.01
+    condition: Callable[[], object],
+    *,
+    deadline_s: float = 90.0,
+    what: str = "the condition",
+    pause_s: float | None = None,
 ) -> None:
-    """Poll `condition` every `pause_s` until it is truthy. Raise `AssertionError` after the deadline."""
+    """Poll `condition` until it is truthy. Raise `AssertionError` after the deadline.
+
+    By default, the pause between two polls is between 10 and 100 ms, and depends on the condition's CPU time.
+    """
     end = time.monotonic() + deadline_s
-    while not condition():
+    while True:
+        cpu_before_s = time.thread_time()
+        if condition():
+            return
         assert time.monotonic() < end, f"{what} did not come true in {deadline_s} s"
-        _NEVER.wait(pause_s)
+        pause_for_cost_s = min(PAUSE_S_MAX, PAUSE_PER_CPU_S * (time.thread_time() - cpu_before_s))
+        _NEVER.wait(max(PAUSE_S, pause_for_cost_s) if pause_s is None else pause_s)
 
 
 async def until_true(
@@ -30,12 +46,14 @@ async def until_true(
 ) -> None:
     """Poll `condition` every 2 ms without blocking the event loop. Raise `AssertionError` after the deadline.
 
-    If a `clock` is given, it advances by `step_ms` after each poll.
+    If a `clock` is given, it advances by `step_ms` after each poll. Otherwise the pause is 20 ms after the first
+    second, because in virtual time a long wait would cost more than the nodes.
     """
     now_s = asyncio.get_running_loop().time
-    end = now_s() + deadline_s
+    start_s = now_s()
     while not condition():
-        assert now_s() < end, f"{what} did not come true in {deadline_s} s"
+        waited_s = now_s() - start_s
+        assert waited_s < deadline_s, f"{what} did not come true in {deadline_s} s"
         if clock is not None:
             clock.advance(step_ms)
-        await asyncio.sleep(0.002)
+        await asyncio.sleep(0.02 if clock is None and waited_s > 1 else 0.002)
