@@ -22,6 +22,7 @@ import timesplit
 from store.decoding.connect_types import DECIMAL
 from tests.support.registry_fixtures import avro, prefix, protobuf, serialized
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import sampled
 
 pytestmark = [pytest.mark.clients, pytest.mark.system]
 
@@ -201,7 +202,9 @@ def server(tmp_path_factory):
         node.stop()
 
 
-@pytest.fixture(scope="module", params=[as_json, as_mistyped, as_lines, as_avro, as_protobuf, as_connect])
+@pytest.fixture(
+    scope="module", params=sampled([as_json, as_mistyped, as_lines, as_connect, as_avro, as_protobuf], quick_count=4)
+)
 def topic(request, server):
     (node, database), name, rng = server, request.param.__name__, random.Random(65)
 

@@ -14,6 +14,7 @@ from cep.engine.graph import Graph
 from cep.model.events import NEVER_MS
 from cep.runtime.runner import get_merge_outputs
 from cep.testing import replay
+from tests.support.tiers import sampled
 
 NOW_MS = 1_767_225_600_000  # 2026-01-01
 
@@ -31,7 +32,7 @@ def new_app(start: object = None) -> faust.App:
     return app
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", sampled(range(5), quick_count=2))
 def test_rows_after_since_equal_those_of_an_app_that_read_everything(seed: int) -> None:
     rng = random.Random(seed)
     events = {

@@ -112,7 +112,7 @@ def make_random_app(seed: int, chosen: Sequence[int]) -> list[Output]:
     return [(build(number).node, f"topic {number}") for number in chosen]
 
 
-@pytest.mark.parametrize("seed", sampled(range(20), quick_count=10))
+@pytest.mark.parametrize("seed", sampled(range(20), quick_count=4))
 def test_outputs_that_come_and_go_get_the_rows_of_an_unchanged_app(seed: int) -> None:
     rng = random.Random(seed)
     times = sorted(rng.randrange(250) for _ in range(80))

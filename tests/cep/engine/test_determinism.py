@@ -119,11 +119,11 @@ def check(seeds: range) -> None:
 
 
 def test_output_bytes_do_not_depend_on_arrival_order() -> None:
-    check(range(10))
+    check(range(3))
 
 
 @pytest.mark.evidence
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("hundred", range(10))
 def test_output_bytes_do_not_depend_on_arrival_order_for_a_thousand_seeds(hundred: int) -> None:
-    check(range(100 * hundred + 10, 100 * hundred + 110))
+    check(range(100 * hundred + 3, 100 * hundred + 103))

@@ -80,7 +80,7 @@ def make_outputs():
 
 
 @pytest.mark.parametrize("from_ms", [NEVER_MS, 90])
-@pytest.mark.parametrize("seed", sampled(range(12), quick_count=6))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=2))
 def test_rows_equal_a_brute_force_over_the_events_that_were_due(seed, from_ms):
     rng = random.Random(seed)
     views, (events, updates) = zip(draw_view(rng), draw_view(rng), strict=True)

@@ -56,10 +56,8 @@ def run(pipeline: Pipeline, after_ms: int, watermarks_ms: list[int]) -> list[lis
     return found
 
 
-@pytest.mark.parametrize(
-    ("make", "seed"),
-    [*((make_outputs, seed) for seed in range(40)), *((make_overlapping_outputs, seed) for seed in range(10))],
-)
+@pytest.mark.parametrize("make", [make_outputs, make_overlapping_outputs])
+@pytest.mark.parametrize("seed", sampled(range(40), quick_count=5))
 def test_chained_operators_resume_after_a_restart(make: Callable[[], list[StreamNode]], seed: int) -> None:
     rng = random.Random(seed)
     cuts = sorted({rng.randrange(600) for _ in range(12)} | {700})
@@ -130,7 +128,7 @@ def make_stateful_outputs() -> list[StreamNode]:
 
 
 @pytest.mark.parametrize("is_state_saved", [True, False])
-@pytest.mark.parametrize("seed", sampled(range(20), quick_count=6))
+@pytest.mark.parametrize("seed", sampled(range(20), quick_count=2))
 def test_stateful_operators_resume_from_saved_state_or_from_the_beginning(seed: int, is_state_saved: bool) -> None:
     """A worker may die after any commit, even while it is still replaying rows that were already emitted."""
     rng = random.Random(seed)

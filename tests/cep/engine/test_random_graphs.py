@@ -71,7 +71,7 @@ def random_outputs(rng: random.Random) -> list[StreamNode]:
     return [streams[-1].node]
 
 
-@pytest.mark.parametrize("seed", sampled(range(60), quick_count=20))
+@pytest.mark.parametrize("seed", sampled(range(60), quick_count=8))
 def test_any_graph_gives_the_same_rows_after_restarts(seed: int) -> None:
     rng = random.Random(seed)
     nodes, times = random_outputs(rng), sorted(rng.randrange(250) for _ in range(200))

@@ -16,6 +16,7 @@ from cep.kafka.column_consumer import _FetchBuffer
 from store.encoding.compression import Compression
 from store.model.events import Record
 from store.records import batches
+from tests.support.tiers import sampled
 
 PARTITION = TopicPartition("trades", 3)
 READ_COMMITTED = 1
@@ -61,7 +62,7 @@ def make_partition_records(response: bytes, aborted: list[tuple[int, int]], firs
     return PartitionRecords(PARTITION, MemoryRecords(response), aborted, first, None, None, True, READ_COMMITTED)
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", sampled(range(60), quick_count=20))
 def test_columns_equal_the_records_that_aiokafka_returns(seed: int) -> None:
     rng = random.Random(seed)
     response, aborted = make_response(rng)

@@ -8,6 +8,7 @@ import cep
 from cep.model.events import Batch, Event
 from cep.operators.asof_join import AsofJoin, AsofPlan, ForwardAsofJoin
 from cep.operators.join_rows import JoinKeys
+from tests.support.tiers import sampled
 
 from .laws import check
 from .test_interval_join import BY_CAR, events, is_same_car
@@ -26,7 +27,7 @@ def find_partner(left: Event, rights: list[Event], direction: str, tolerance_ms:
 
 
 @pytest.mark.parametrize("direction", ["backward", "forward", "nearest"])
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=4))
 def test_each_event_is_emitted_with_its_match_once_that_is_final(direction: str, seed: int) -> None:
     rng = random.Random(seed)
     lefts, rights = events(rng, 0, "car"), events(rng, 1, "vehicle")

@@ -10,6 +10,7 @@ from cep.model.events import Batch, Event
 from cep.operators import window_base as aggregation
 from cep.operators.count_windows import COUNT_MAX, CountWindowPlan, CountWindows
 from cep.operators.operator import OpenWindow, WindowOperator
+from tests.support.tiers import sampled
 
 from .laws import check
 from .oracle import AGGREGATES, assert_rows, group_key, random_events
@@ -23,8 +24,11 @@ def feed(windows: CountWindows, events: Sequence[Event], after_ms: int, until_ms
     return windows.feed(Batch([event for event in events if after_ms < event[0] <= until_ms], until_ms)).events
 
 
-@pytest.mark.parametrize(("size", "every"), [(1, 1), (3, 3), (4, 1), (5, 2), (70, 70), (150, 20), (150, 1)])
-def test_each_row_has_the_right_events_even_after_a_handover(size: int, every: int) -> None:
+@pytest.mark.parametrize(
+    "shape", sampled([(3, 3), (5, 2), (70, 70), (150, 20), (1, 1), (4, 1), (150, 1)], quick_count=4)
+)
+def test_each_row_has_the_right_events_even_after_a_handover(shape: tuple[int, int]) -> None:
+    size, every = shape
     events = random_events(size + every, count=900, span_ms=400)
     expected = []
     for group_id in {*map(group_key, events)}:

@@ -8,6 +8,7 @@ import cep
 from cep.model.events import Batch, Event
 from cep.operators.interval_join import IntervalJoin
 from cep.operators.join_rows import JoinKeys
+from tests.support.tiers import sampled
 
 from .laws import check
 
@@ -29,7 +30,7 @@ def is_same_car(left: Event, right: Event) -> bool:
 
 
 @pytest.mark.parametrize("how", ["inner", "left", "right", "outer"])
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=4))
 def test_each_pair_is_emitted_once(how: str, seed: int) -> None:
     rng = random.Random(seed)
     lefts, rights = events(rng, 0, "car"), events(rng, 1, "vehicle")

@@ -50,7 +50,7 @@ def test_matches_are_published_with_the_events_of_each_step() -> None:
     assert json.loads(encode_row(pair))["one"] == [published]
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", sampled(range(25), quick_count=8))
 def test_matching_resumes_after_a_restart(seed: int) -> None:
     rng = random.Random(seed)
     nodes = make_outputs()
@@ -75,7 +75,7 @@ THREE = cep.pattern("a").next("b").followed_by("c", cep.col("x") > 2).within(12)
     [THREE.skip_past_last_event(), THREE.skip_to_first("b"), THREE.skip_to_last("c"), THREE.skip_to_next()],
     ids=lambda pattern: pattern.skip.value,
 )
-@pytest.mark.parametrize("seed", sampled(range(12), quick_count=4))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=2))
 def test_skipped_events_start_no_match_after_a_restart(pattern: Pattern, seed: int) -> None:
     """A replay starts where one group needs it, which may be inside matches of others. It never goes far back."""
     rng = random.Random(seed)

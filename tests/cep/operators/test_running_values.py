@@ -14,6 +14,7 @@ from cep.engine.operator_context import OperatorContext
 from cep.model.events import Batch, Event
 from cep.operators.crossover import Crossing
 from cep.operators.running_values import RunningValues
+from tests.support.tiers import sampled
 
 from .laws import check
 
@@ -48,7 +49,7 @@ REFERENCE_FUNCTIONS: dict[str, tuple[object, Callable[[list[float]], object]]] =
 }
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", sampled(range(10), quick_count=3))
 def test_running_values_update_with_each_event_of_a_group(seed: int) -> None:
     given = events(random.Random(seed))
     expected = {name: to_running_value(name, value) for name, (value, _) in REFERENCE_FUNCTIONS.items()}
@@ -105,7 +106,7 @@ def test_values_other_than_numbers_give_the_result_until_the_first_number() -> N
     assert {name: [row.attributes[name] for row in rows] for name in expected} == expected
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", sampled(range(10), quick_count=3))
 def test_crossings_of_one_attribute_over_another_are_detected(seed: int) -> None:
     rng = random.Random(seed)
     given = [

@@ -7,6 +7,7 @@ import pytest
 
 from cep.model.events import Event
 from cep.operators.table_join import TableJoin
+from tests.support.tiers import sampled
 
 from .laws import check
 from .test_interval_join import BY_CAR, events
@@ -31,7 +32,7 @@ def car_key(event: Event, name: str) -> tuple[type, object] | None:
 
 
 @pytest.mark.parametrize("is_by_key", [True, False])
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=4))
 def test_each_event_gets_the_row_that_was_current_at_its_time(is_by_key: bool, seed: int) -> None:
     rng = random.Random(seed)
     lefts = events(rng, 0, "car")

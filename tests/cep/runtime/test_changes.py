@@ -143,7 +143,7 @@ def get_verbs(lines: Sequence[str]) -> list[str]:
 
 @pytest.mark.parametrize(
     ("topic", "options"),
-    [("added", {}), pytest.param("guessed", {"watermarks": "guessed", "lateness": 1}, marks=pytest.mark.system)],
+    [("added", {}), pytest.param("guessed", {"watermarks": "guessed", "lateness": 1}, marks=pytest.mark.evidence)],
 )
 async def test_outputs_are_added_and_removed_while_the_others_keep_their_state(node, topic: str, options: dict) -> None:
     desk, first, second = Desk(node, topic, **options), totals(f"{topic}-x"), totals(f"{topic}-twice", "twice")
@@ -368,7 +368,7 @@ async def test_an_app_that_may_only_write_its_topic_can_change(node: NodeProcess
     ("topic", "task"),
     [
         ("paused", ""),
-        pytest.param("paused-keyed", "/0", marks=pytest.mark.system),
+        pytest.param("paused-keyed", "/0", marks=pytest.mark.evidence),
         pytest.param("paused-remote", "/", marks=pytest.mark.system),
     ],
 )

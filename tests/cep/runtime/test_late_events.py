@@ -17,6 +17,7 @@ from cep.runtime.verify import fetch_published_range, verify_outputs
 from tests.cep.apps.rates import make_app
 from tests.support.last_release import FORMAT_8_RELEASE, ROOT, export_last_release
 from tests.support.polling import until_true
+from tests.support.tiers import sampled
 from timesplit.cli import program
 
 from .test_app import T0, read_published, worker
@@ -77,7 +78,7 @@ async def count_verified(app, **span):
     return found.agree_count
 
 
-@pytest.mark.parametrize("key", [None, "g"])
+@pytest.mark.parametrize("key", sampled([None, "g"], quick_count=1))
 async def test_a_late_update_applies_unless_its_key_has_a_newer_one(make_topics, key):
     one = make_topics(f"rates{key}")
     await one.send(one.table, (0, "a", 1), (8, "b", 1), (8, "c", None), tick=10)
@@ -148,7 +149,7 @@ async def test_the_commands_for_an_idle_table_release_its_events(make_topics, mo
         await until_true(lambda: not runner._decoding.warnings.texts)
 
 
-@pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.parametrize("index", sampled([1, 0], quick_count=1))
 async def test_the_commands_for_a_topic_without_views_let_the_app_run(make_topics, index):
     table = {"schema": {"x": "long"}, "configs": {"view.enabled": "false"}} if index else {"configs": {}}
     one = make_topics(f"plain{index}", **table)

@@ -18,6 +18,7 @@ from cep.runtime import runner as shell
 from tests.manual.repairs.site import run as run_command
 from tests.support.polling import until_true
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import sampled
 
 from .test_app import T0
 from .test_resume import create_topic, produce, rows, run_worker
@@ -165,7 +166,7 @@ async def test_state_after_a_commit_without_any_stops_an_app_until_its_group_is_
     assert await app.run(4) == [1, 2, 1, 2]
 
 
-@pytest.mark.parametrize("behind", [0, 1])
+@pytest.mark.parametrize("behind", sampled([1, 0], quick_count=1))
 async def test_an_app_stops_if_the_state_is_ahead_of_one_of_its_topics(node: NodeProcess, behind: int) -> None:
     app = CountingApp(node, f"left{behind}", f"right{behind}")
     saved = await app.advance(0)

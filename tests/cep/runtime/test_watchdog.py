@@ -92,7 +92,7 @@ class Standby(threading.Thread):
             self.join(30)
 
 
-@pytest.mark.parametrize("exactly_once", [False, pytest.param(True, marks=pytest.mark.system)])
+@pytest.mark.parametrize("exactly_once", [False, pytest.param(True, marks=pytest.mark.evidence)])
 async def test_a_call_that_outlasts_the_session_and_a_rebalance_is_not_repeated(
     node: NodeProcess, exactly_once: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
