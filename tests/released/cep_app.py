@@ -24,7 +24,7 @@ rebound = (
     .within("10m")
     .skip_past_last_event()
 )
-averages = by_symbol.running(total=cep.sum("price"), slow=cep.ema("price", 3, start="first"))
+averages = by_symbol.running(total=cep.sum("price"), slow=cep.ema("price", 3, start=100))
 # Python 3.11 gives a lambda in a comprehension another name than later versions, and the plan contains that name.
 (dear,) = [trades.filter(lambda trade, limit=limit: trade["price"] > limit) for limit in [103]]
 

@@ -9,6 +9,7 @@ from tests.support.polling import wait_until
 from tests.support.s3_servers import S3Server
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import sampled
 
 from . import tiered
 from .clients import run_command
@@ -23,7 +24,7 @@ from .contents import (
     seal,
     sealed_count,
 )
-from .samples import FORMATS, HERE, NEWEST, extract, extract_directories, list_cases, list_commits
+from .samples import FORMATS, HERE, NEWEST, extract, extract_directories, list_cases, list_commits, read_expected
 from .write import PARTS
 
 # `make test-system` reads a cluster of the last release, and writes to single nodes of the first and the last release.
@@ -51,6 +52,17 @@ def test_a_released_directory_returns_the_same_data(commit: str, node_count: int
     with ProcessCluster(tmp_path, count=node_count) as cluster:
         for node in cluster.start().nodes.values():
             assert read_results(node) == expected
+    shutil.rmtree(tmp_path)
+
+
+# The checkpoints of the first release differ most. `make test-system` reads those of the last one in its other parts.
+@pytest.mark.parametrize("commit", sampled(list_commits("stopped"), quick_count=1))
+def test_a_released_directory_returns_the_same_data_from_its_checkpoints(commit: str, tmp_path: Path) -> None:
+    extract(commit, "stopped", tmp_path)
+    shards = list((tmp_path / "node1" / "shards").iterdir())
+    assert [shard.name for shard in shards if not (shard / "checkpoint").exists()] == []
+    with ProcessCluster(tmp_path, count=1) as cluster:
+        assert read_results(cluster.start().nodes[1]) == read_expected(commit, "1-nodes")
     shutil.rmtree(tmp_path)
 
 

@@ -6,6 +6,7 @@ parts into the folder `COMMIT/` beside this file. Packing and merging take sever
 
 - `1-nodes`: the directory of a single node that has a torn log tail, and the expected read results
 - `3-nodes`: the directories of a three-node cluster, and the expected read results
+- `stopped`: the directory of `1-nodes` after a start and a clean stop, which saves a checkpoint of every shard
 - `tiered`: the directory of a single node with materialized views, and the bucket with its evicted history
 - `views`: the directory of a single node with materialized views of each kind
 - `backup`: a backup with two generations, and the expected read results
@@ -36,7 +37,7 @@ from .contents import (
     read_results,
     tear_tail,
 )
-from .samples import FORMATS, SMALL_LOGS, ReleasedCode, write_archive, write_expected
+from .samples import FORMATS, SMALL_LOGS, ReleasedCode, extract_directories, write_archive, write_expected
 from .views import write_views
 
 MAINTENANCE_TIMEOUT_S = 600.0
@@ -65,6 +66,15 @@ def write_directories(code: ReleasedCode, folder: Path, node_count: int) -> None
         print("torn:", tear_tail(folder / "node1" / "shards"))
     write_archive(code.commit, f"{node_count}-nodes", [node.data for node in cluster.nodes.values()])
     write_expected(code.commit, f"{node_count}-nodes", expected)
+
+
+def write_stopped(code: ReleasedCode, folder: Path) -> None:
+    expected = extract_directories(code.commit, 1, folder)
+    with ProcessCluster(folder, count=1, environment=SMALL_LOGS) as cluster:
+        node = code.install(cluster.nodes[1]).start()
+        assert read_results(node) == expected
+        assert node.stop() == 0
+    write_archive(code.commit, "stopped", [node.data])
 
 
 def write_tiered(code: ReleasedCode, folder: Path) -> None:
@@ -96,6 +106,7 @@ def write_tiered(code: ReleasedCode, folder: Path) -> None:
 PARTS = {
     "1-nodes": partial(write_directories, node_count=1),
     "3-nodes": partial(write_directories, node_count=3),
+    "stopped": write_stopped,
     "tiered": write_tiered,
     "views": write_views,
     "backup": write_backup,
