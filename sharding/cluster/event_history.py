@@ -121,7 +121,7 @@ class ClusterEventHistory:
     def follow(self, catalog_shard: Shard) -> None:
         """Record the events of future catalog commands.
 
-        Earlier commands are skipped because their times are unknown.
+        The times of earlier commands are unknown here, so their events are fetched from the other nodes.
         """
         self._incarnations = {
             one: (record.incarnation, record.release.name) for one, record in self._catalog.nodes.items()
@@ -137,6 +137,9 @@ class ClusterEventHistory:
         catalog_shard.observe_commands(UpgradeFormat, self._on_format)
         catalog_shard.observe_commands(PublishRun, self._on_sealed)
         catalog_shard.observe_commands(ReplaceRuns, self._on_merged)
+        # The fetches at the time of connection lack the commands that were applied since then.
+        for node_id in self._rpc.list_peers():
+            self._start_fetch(node_id)
 
     def _on_registered(self, command: RegisterNode, result: object, at: CommandPosition) -> None:
         node, before = command.node, self._incarnations.get(command.node.node_id)
@@ -222,14 +225,17 @@ class ClusterEventHistory:
             else:
                 self._merge_outage(_Outage(node_id, from_ms, now_ms))
         self._unconfirmed_down.discard(node_id)
-        task = start_task("fetch the cluster event history", self._fetch_history(peer))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._start_fetch(node_id)
 
     # Merging the history of other nodes
 
-    async def _fetch_history(self, peer: Peer) -> None:
-        if (history := await self._rpc.try_node(peer.node_id, FETCH_EVENT_HISTORY, None)) is None:
+    def _start_fetch(self, node_id: int) -> None:
+        task = start_task("fetch the cluster event history", self._fetch_history(node_id))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _fetch_history(self, node_id: int) -> None:
+        if (history := await self._rpc.try_node(node_id, FETCH_EVENT_HISTORY, None)) is None:
             return
         self._since_ms = min(self._since_ms, history.since_ms)
         for term in history.terms:

@@ -34,7 +34,7 @@ async def test_a_restarted_node_has_the_same_event_history_as_the_others() -> No
         await cluster.wait_for_leader("t")
         absences = [find_events(one, "away") for one in cluster.running]
         assert absences == [[{"node_id": first.node_id}]] * 2, "an ongoing absence has no end time"
-        await asyncio.sleep(60)
+        await asyncio.sleep(10)
         await cluster.start(int(first.node_id))
 
         def histories_agree() -> bool:
