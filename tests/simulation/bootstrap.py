@@ -16,7 +16,7 @@ from unittest.mock import patch
 from raft.clock import LoopClock
 from raft.configuration import Peer
 from raft.errors import CallRefusedError, RaftError
-from raft.formats import CURRENT_RELEASE
+from raft.formats import CURRENT_RELEASE, INITIAL_FORMAT
 from raft.interfaces import NodeId
 from raft.transport.bootstrap import Bootstrapper
 from raft.transport.handshake import ANY_NODE, NONCE_BYTES, Handshake, Purpose
@@ -41,6 +41,7 @@ class BootstrapLinks(SimLinks):
 
     cluster_id = ""
     release = CURRENT_RELEASE
+    format_in_use = INITIAL_FORMAT
     on_bootstrap_request: Callable[[Handshake, memoryview], Awaitable[bytes]] | None = None
     _addresses: Mapping[NodeId, PeerAddress] = {}
 
