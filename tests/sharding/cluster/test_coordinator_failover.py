@@ -139,7 +139,7 @@ async def test_committed_offsets_never_regress_when_nodes_crash() -> None:
                 offset += 1
                 await commit(cluster, group, None, offset)
                 assert await fetch_offset(cluster, group) == offset
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(0.12)
             return offset
 
         consuming = [asyncio.ensure_future(consume(group)) for group in groups]

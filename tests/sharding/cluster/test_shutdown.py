@@ -22,12 +22,14 @@ async def test_leadership_is_transferred_before_a_node_stops() -> None:
         is_over = False
 
         async def produce(index: int) -> int:
+            # The producers take turns, so that one of them writes every 10 ms.
+            await asyncio.sleep(0.01 * index)
             last, count = loop.time(), 0
             while not is_over:
                 await cluster.append(topic, b"%d" % count, index=index)
                 gaps.append(loop.time() - last)
                 last, count = loop.time(), count + 1
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(0.06)
             return count
 
         producing = asyncio.gather(*(produce(index) for index in range(6)))

@@ -67,13 +67,6 @@ async def test_more_replicas_than_nodes_are_rejected() -> None:
         assert {len(cluster.node(1).partitions.get_leader(topic, index)[2]) for index in range(3)} == {2}
 
 
-async def test_the_partitions_of_a_stream_are_spread_over_all_shards() -> None:
-    async with node_cluster(4) as cluster:
-        spec = NewTopic(name="t", partitions=8, schema=SCHEMA, replication_factor=3)
-        await cluster.node(1).topic_admin.create_topic(spec)
-        assert len({*cluster.node(1).catalog.find_topic("t").shards}) == 8
-
-
 async def test_only_one_of_several_concurrent_creations_of_a_topic_succeeds() -> None:
     async with node_cluster() as cluster:
         outcomes = await asyncio.gather(

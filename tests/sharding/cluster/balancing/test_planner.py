@@ -18,6 +18,7 @@ from sharding.cluster.replicas.placement import choose_additional_shards
 from sharding.errors import InvalidReplicasError
 from sharding.shards.shard_state import ShardState
 from tests.sharding.cluster.balancing.model import GB, Model
+from tests.support.tiers import sampled
 
 
 def make_grown(*, is_stream: bool = False) -> Model:
@@ -337,18 +338,18 @@ def check_random_history(seed: int) -> None:
     assert not [one for one in moves if (*one[:2], one[3], one[2]) in moves]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 def test_moves_end_and_never_reduce_the_copies(seed: int) -> None:
     check_random_history(seed)
 
 
 @pytest.mark.evidence
 def test_moves_end_and_never_reduce_the_copies_in_many_histories() -> None:
-    for seed in range(12, 400):
+    for seed in range(6, 400):
         check_random_history(seed)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", sampled(range(3), quick_count=1))
 def test_measured_load_ends_within_15_percent_of_the_mean(seed: int) -> None:
     random = Random(seed)
     model = Model("abc", per_node=6)
@@ -373,7 +374,7 @@ def make_lightly_loaded(first_leader_share: float, seed: int = 0) -> Model:
 
 
 @pytest.mark.parametrize(("share", "deviation"), [(0.4, 0.15), (0.55, 0.15), (0.8, 0.15), (1, 1 / 6 + 0.01)])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", sampled(range(3), quick_count=1))
 def test_a_light_load_is_evened_out_as_far_as_six_shards_allow(share: float, deviation: float, seed: int) -> None:
     model = make_lightly_loaded(share, seed)
     moves = model.settle()

@@ -13,6 +13,7 @@ from sharding.cluster.replicas.anti_affinity import choose_catalog_voters
 from tests.sharding.cluster.replicas.test_membership import get_voters, join, make_peers
 from tests.sharding.cluster.replicas.test_placement import make_members as on_hosts
 from tests.support.node_cluster import NodeCluster, node_cluster
+from tests.support.tiers import sampled
 
 STEADY_MS = Policy().delay_ms
 STEADY_S = STEADY_MS / 1000
@@ -104,10 +105,10 @@ async def lose_the_third_machine(cluster: NodeCluster) -> set[int]:
 
 
 @pytest.mark.virtual_time
-@pytest.mark.parametrize("new_node", [3, 5])
+@pytest.mark.parametrize("new_node", sampled([3, 5], quick_count=1))
 async def test_replicas_on_one_host_are_separated_when_a_machine_returns_or_joins(new_node: int) -> None:
     async with node_cluster(
-        3, hosts="abcad", replace_after_ms=5_000, balance_ms=0, balance_delay_ms=STEADY_MS
+        3, hosts="abcad", shards_per_node=1, replace_after_ms=5_000, balance_ms=0, balance_delay_ms=STEADY_MS
     ) as cluster:
         stream = await lose_the_third_machine(cluster)
         shards = cluster.node(1).catalog.shards
@@ -132,7 +133,7 @@ async def test_replicas_on_one_host_are_separated_when_a_machine_returns_or_join
 @pytest.mark.parametrize("uses_kafka_api", [False, True])
 async def test_manually_assigned_replicas_may_stay_on_one_host(uses_kafka_api: bool) -> None:
     async with node_cluster(
-        3, hosts="abca", replace_after_ms=5_000, balance_ms=0, balance_delay_ms=STEADY_MS
+        3, hosts="abca", shards_per_node=1, replace_after_ms=5_000, balance_ms=0, balance_delay_ms=STEADY_MS
     ) as cluster:
         await lose_the_third_machine(cluster)
         node = cluster.node(1)

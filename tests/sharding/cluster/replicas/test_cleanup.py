@@ -13,6 +13,7 @@ from raft.storage.removed_member import RETAINED_NAMES, TOMBSTONE_NAME
 from sharding.api.topics import NewTopic
 from sharding.cluster.replicas.cleanup import CHECK_INTERVAL_S
 from tests.support.node_cluster import DIRECTORY, node_cluster
+from tests.support.tiers import sampled
 
 from .test_membership import get_voters, make_peers
 
@@ -47,7 +48,7 @@ async def move(cluster, shard_id, *replicas):
 
 
 async def test_the_learner_of_a_redirected_move_is_deleted_after_the_only_voter_that_it_knows_has_left(monkeypatch):
-    async with node_cluster(3, balance_ms=0) as cluster:
+    async with node_cluster(3, shards_per_node=1, balance_ms=0) as cluster:
         shard_id, (source,), (learner, target) = await create_shard(cluster, 1)
         with monkeypatch.context() as patch:
             patch.setattr("raft.core.leader.next_configuration", add_learners_only)
@@ -73,11 +74,11 @@ async def test_the_learner_of_a_redirected_move_is_deleted_after_the_only_voter_
         assert not any(member.failures for member in cluster.running)
 
 
-@pytest.mark.parametrize("is_released_tombstone", [False, True])
+@pytest.mark.parametrize("is_released_tombstone", sampled([False, True], quick_count=1))
 async def test_a_voter_that_missed_its_removal_is_not_elected_by_nodes_that_have_deleted_their_logs(
     is_released_tombstone,
 ):
-    async with node_cluster(6, balance_ms=0) as cluster:
+    async with node_cluster(6, shards_per_node=1, balance_ms=0) as cluster:
         shard_id, (stale, second, third), others = await create_shard(cluster, 3)
         await cluster.stop(stale)
         await move(cluster, shard_id, others[0], second, third)
@@ -103,7 +104,7 @@ async def test_a_voter_that_missed_its_removal_is_not_elected_by_nodes_that_have
 async def test_returning_nodes_with_part_of_the_log_elect_no_leader_of_an_old_configuration(
     monkeypatch, is_released_tombstone
 ):
-    async with node_cluster(4, balance_ms=0) as cluster:
+    async with node_cluster(4, shards_per_node=1, balance_ms=0) as cluster:
         shard_id, (first,), (second, *_) = await create_shard(cluster, 1)
         old_end = cluster.node(first).shards[shard_id].group.log_end
         await move(cluster, shard_id, second)

@@ -44,7 +44,13 @@ def test_a_bootstrap_node_knows_its_own_host_before_it_has_registered() -> None:
 @pytest.mark.virtual_time
 @pytest.mark.parametrize(
     ("hosts", "workers", "expected"),
-    [("aab", (1, 2), 2), ("aaa", (1, 2), 1), ("aaa", (), 3), ("aab", (), 3), ("abc", (), 3)],
+    [
+        ("aab", (1, 2), 2),
+        ("aaa", (), 3),
+        pytest.param("aaa", (1, 2), 1, marks=pytest.mark.evidence),
+        pytest.param("aab", (), 3, marks=pytest.mark.evidence),
+        pytest.param("abc", (), 3, marks=pytest.mark.evidence),
+    ],
 )
 async def test_all_nodes_have_the_same_default_replication_factor(
     hosts: str, workers: tuple[int, ...], expected: int

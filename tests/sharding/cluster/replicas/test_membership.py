@@ -117,7 +117,7 @@ async def test_a_node_restarts_even_if_the_first_joining_node_missed_its_accepta
 
 async def test_a_failed_registration_of_a_disk_is_not_applied_later() -> None:
     """By then the node may have another disk."""
-    async with node_cluster(3) as cluster:
+    async with node_cluster(shards_per_node=1) as cluster:
         await cluster.crash(2)
         await cluster.crash(3)
         first = cluster.node(1)
@@ -162,7 +162,7 @@ async def test_a_dead_node_is_replaced_if_a_spare_node_exists() -> None:
 
 
 async def test_a_node_with_a_new_disk_rejoins_as_a_new_peer_and_replicates_everything() -> None:
-    async with node_cluster() as cluster:
+    async with node_cluster(shards_per_node=1) as cluster:
         topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=6))
         for index in range(6):
             await cluster.append(topic, b"%d" % index, index=index)
@@ -242,7 +242,7 @@ async def test_leadership_eventually_returns_to_the_preferred_node() -> None:
 
 
 async def test_a_node_that_has_just_started_is_not_made_a_leader() -> None:
-    async with node_cluster() as cluster:
+    async with node_cluster(shards_per_node=1) as cluster:
         await cluster.crash(2)
         await asyncio.sleep(15)
         await cluster.start(2)
@@ -257,11 +257,11 @@ def count_led_shards(cluster: NodeCluster, node_id: int) -> int:
 
 
 async def test_leader_return_ms_delays_only_the_first_transfer_to_a_restarted_node() -> None:
-    async with node_cluster(balance_ms=2_000, leader_return_ms=45_000) as cluster:
+    async with node_cluster(balance_ms=2_000, leader_return_ms=15_000) as cluster:
         await cluster.crash(2)
         await asyncio.sleep(5)
         await cluster.start(2)
-        await asyncio.sleep(40)
+        await asyncio.sleep(10)
         assert count_led_shards(cluster, 2) == 0
         await cluster.until(lambda: count_led_shards(cluster, 2) == 2, limit_s=12)
 
@@ -279,12 +279,12 @@ async def test_leader_return_ms_does_not_keep_a_restarted_node_from_leading_when
 
 @pytest.mark.parametrize("restarted", [2, 3])
 async def test_a_stopping_node_hands_over_to_the_follower_that_has_not_just_restarted(restarted: int) -> None:
-    async with node_cluster(leader_return_ms=45_000) as cluster:
-        await asyncio.sleep(60)
+    async with node_cluster(shards_per_node=1, leader_return_ms=15_000) as cluster:
+        await asyncio.sleep(16)
         await cluster.stop(restarted)
         await asyncio.sleep(3)
         await cluster.start(restarted)
-        await asyncio.sleep(30)
+        await asyncio.sleep(12)
         assert count_led_shards(cluster, 1) > 0
         await cluster.stop(1)
         await asyncio.sleep(0.5)
@@ -342,7 +342,7 @@ def test_a_peer_is_identified_by_node_id_and_disk_id() -> None:
 
 
 async def test_a_manual_move_may_replace_only_a_minority_of_the_replicas() -> None:
-    async with node_cluster(4, balance_ms=1_000) as cluster:
+    async with node_cluster(4, shards_per_node=1, balance_ms=1_000) as cluster:
         topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t"))
         await cluster.append(topic, b"0")
         (shard_id,) = cluster.node(1).catalog.topics[topic.topic_id.bytes].shards
@@ -385,7 +385,7 @@ async def test_a_manual_move_may_replace_only_a_minority_of_the_replicas() -> No
 async def test_unassigned_members_reopen_their_replicas_until_the_group_can_remove_them() -> None:
     """The group cannot change while two of three members are down, and the catalog changes in the meantime."""
 
-    async with node_cluster(5, balance_ms=0) as cluster:
+    async with node_cluster(5, shards_per_node=1, balance_ms=0) as cluster:
         topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=5))
         await cluster.until(lambda: len(get_voters(cluster, 0)) == 3, what="the catalog has three voters")
         catalog = cluster.node(1).catalog
@@ -414,7 +414,7 @@ async def test_unassigned_members_reopen_their_replicas_until_the_group_can_remo
 async def test_a_replica_opened_on_request_is_closed_again_if_no_leader_contacts_it() -> None:
     """It knows no member that could confirm its removal. A node that still needs it repeats the request."""
 
-    async with node_cluster(4, balance_ms=0) as cluster:
+    async with node_cluster(4, shards_per_node=1, balance_ms=0) as cluster:
         topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t"))
         (shard_id,) = cluster.node(1).catalog.topics[topic.topic_id.bytes].shards
         (outsider,) = {1, 2, 3, 4} - {*cluster.node(1).catalog.shards[shard_id].replicas}
@@ -429,7 +429,7 @@ async def test_a_replica_opened_on_request_is_closed_again_if_no_leader_contacts
 
 
 async def test_a_replica_change_that_the_catalog_rejected_is_not_reported_as_accepted() -> None:
-    async with node_cluster(4, balance_ms=0) as cluster:
+    async with node_cluster(4, shards_per_node=1, balance_ms=0) as cluster:
         topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t"))
         (shard_id,) = cluster.node(1).catalog.topics[topic.topic_id.bytes].shards
         before = cluster.node(1).catalog.shards[shard_id].replicas
@@ -451,7 +451,7 @@ async def test_a_replica_change_that_the_catalog_rejected_is_not_reported_as_acc
 
 
 async def test_a_leader_with_a_stale_catalog_does_not_undo_a_membership_change() -> None:
-    async with node_cluster(4, balance_ms=0) as cluster:
+    async with node_cluster(4, shards_per_node=1, balance_ms=0) as cluster:
         topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t"))
         (shard_id,) = cluster.node(1).catalog.topics[topic.topic_id.bytes].shards
         before = cluster.node(1).catalog.shards[shard_id].replicas

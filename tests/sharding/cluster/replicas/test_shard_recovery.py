@@ -25,6 +25,7 @@ from sharding.topics.batch_builder import NewRecord
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.node_cluster import NodeCluster, node_cluster, wall_ms
 from tests.support.services import pause_service
+from tests.support.tiers import sampled
 from timesplit.observability.readiness import collect_health_reasons, find_leaderless
 
 pytestmark = pytest.mark.virtual_time
@@ -86,7 +87,7 @@ def health(cluster, node_id):
     return collect_health_reasons(cluster.node(node_id), is_ready=True, is_stopping=False)
 
 
-@pytest.mark.parametrize("order", [(2, 3), (3, 2)])
+@pytest.mark.parametrize("order", sampled([(2, 3), (3, 2)], quick_count=1))
 async def test_two_replicas_survive_the_loss_of_each_disk_in_turn(order):
     async with node_cluster(shards_per_node=1) as cluster:
         shard_id = await create(cluster, 2, 3)
@@ -187,8 +188,9 @@ async def test_a_replica_that_missed_its_own_removal_is_not_recovered():
         assert not any(one.is_leader for one in cluster.replicas(shard_id))
 
 
-@pytest.mark.parametrize(("replicas", "wiped"), [((4,), (4,)), ((4, 5), (4, 5)), ((1, 4, 5), (4, 5))])
-async def test_a_lost_shard_is_reported_and_blocks_neither_readiness_nor_deletion(replicas, wiped):
+@pytest.mark.parametrize("replicas", sampled([(1, 4, 5), (4, 5), (4,)], quick_count=2))
+async def test_a_lost_shard_is_reported_and_blocks_neither_readiness_nor_deletion(replicas):
+    wiped = replicas[-2:]
     async with node_cluster(5, shards_per_node=1) as cluster:
         shard_id = await create(cluster, *replicas)
         await cluster.append("t", b"0")
@@ -395,7 +397,7 @@ async def run_history(seed):
         return True
 
 
-@pytest.mark.parametrize("seed", [0, 173])
+@pytest.mark.parametrize("seed", sampled([173, 0], quick_count=1))
 async def test_no_sequence_of_faults_serves_a_shard_without_its_acknowledged_records(seed):
     await run_history(seed)
 
