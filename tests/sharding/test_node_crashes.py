@@ -95,7 +95,7 @@ def run_with_crashes(
     return clients
 
 
-@pytest.mark.parametrize("seed", sampled(range(40), quick_count=5))
+@pytest.mark.parametrize("seed", sampled(range(40), quick_count=3))
 def test_acknowledged_batches_survive_power_failures_once_and_in_order(seed: int) -> None:
     run_with_crashes(seed, lambda rng: rng.randrange(30, 220))
 

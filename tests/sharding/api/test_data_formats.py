@@ -7,11 +7,17 @@ from sharding.api import data_formats
 from tests.support.rpcs import read_sources
 
 FEATURES = {name: number for name, number in vars(data_formats).items() if name.endswith("_MIN_FORMAT")}
+GATE_WORDS = ("_MIN_FORMAT", "min_format", "may_use", "wait_for_format", "wait_if_supported")
 OWN_NUMBER = re.compile(r"_MIN_FORMAT(: \w+)? = |min_format(: int)? ?= ?\d|(may_use|wait_for_format)\(\d")
 
 
 def read_other_sources():
-    return {module: source for module, source in read_sources().items() if module != data_formats.__name__}
+    """Return the lines of each other module that mention a format or its gate. Searching all lines takes seconds."""
+    return {
+        module: "\n".join(line for line in source.splitlines() if any(word in line for word in GATE_WORDS))
+        for module, source in read_sources().items()
+        if module != data_formats.__name__ and any(word in source for word in GATE_WORDS)
+    }
 
 
 def test_no_other_module_gives_a_feature_its_format():

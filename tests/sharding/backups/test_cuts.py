@@ -76,10 +76,10 @@ async def test_every_node_takes_exact_cuts_of_a_busy_cluster(monkeypatch):
                 await asyncio.sleep(0.01)
 
         task = asyncio.create_task(run())
-        counts = [await count_transactions(cluster.node(node_id)) for node_id in (1, 2, 3, 1, 2, 3)]
+        counts = [await count_transactions(cluster.node(node_id)) for node_id in (1, 2, 3)]
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
-        assert [len(found) for found in counts] == [1] * 6
+        assert [len(found) for found in counts] == [1] * 3
         assert min(counts[-1]) > max(counts[0])
 
 

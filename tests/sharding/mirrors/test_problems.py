@@ -124,8 +124,8 @@ async def test_every_node_warns_once_wherever_the_partitions_are(tmp_path):
                 await report(nodes.node(2), name)
 
 
-@pytest.mark.parametrize(("view", "when_stopped"), [("copy", STOPPED), ("cascade", STOPPED), ("v", STOPPED_ADVICE)])
-async def test_a_view_is_warned_through_any_chain_without_the_name_of_the_mirror(tmp_path, view, when_stopped):
+async def test_a_view_is_warned_through_any_chain_without_the_name_of_the_mirror(tmp_path):
+    stopped_warnings = {"copy": STOPPED, "cascade": STOPPED, "v": STOPPED_ADVICE}
     async with view_node(tmp_path) as one:
         node = one.node
         await one.wait(node.mirrors.follow("secret", MirrorRequest("kafka", "id", [0], {})))
@@ -133,13 +133,17 @@ async def test_a_view_is_warned_through_any_chain_without_the_name_of_the_mirror
         await one.define("SELECT _ts, _key, id FROM secret", "copy")
         await one.define("SELECT _ts, _key, id FROM copy", "cascade")
         await one.define('SELECT t._ts, z.id FROM t JOIN "cascade.__latest" z ON z.id = t.n')
-        assert summarize(node.mirrors.list_warnings(view, ALL_TIME, 10)) == BEHIND
+        for view in stopped_warnings:
+            assert summarize(node.mirrors.list_warnings(view, ALL_TIME, 10)) == BEHIND
         await one.wait(report(node, "secret"))
-        [warning] = [found for found in await one.wait(find_warnings(node, view)) if "mirror" in found.cause]
-        assert summarize([warning]) == when_stopped
-        assert ("secret" in repr(warning), "waiting_for" in warning.message) == (False, True)
-        assert node.mirrors.list_warnings(view, before(10), 10) == []
+        for view, when_stopped in stopped_warnings.items():
+            [warning] = [found for found in await one.wait(find_warnings(node, view)) if "mirror" in found.cause]
+            assert summarize([warning]) == when_stopped
+            assert ("secret" in repr(warning), "waiting_for" in warning.message) == (False, True)
+            assert node.mirrors.list_warnings(view, before(10), 10) == []
         await one.wait(report(node, "secret", is_copy_in_doubt=True))
-        assert summarize(node.mirrors.list_warnings(view, before(10), 10)) == STOPPED_ADVICE
+        for view in stopped_warnings:
+            assert summarize(node.mirrors.list_warnings(view, before(10), 10)) == STOPPED_ADVICE
         await one.wait(node.mirrors.promote("secret", [0]))
-        assert node.mirrors.list_warnings(view, ALL_TIME, 10) == []
+        for view in stopped_warnings:
+            assert node.mirrors.list_warnings(view, ALL_TIME, 10) == []

@@ -16,6 +16,7 @@ from store.model.queries import AggregateQuery, EventsQuery
 from tests.sharding.parts.test_queries import AGGREGATES
 from tests.support import partitions
 from tests.support.query_cluster import SCHEMA, QueryCluster, query_cluster
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.virtual_time
 
@@ -69,7 +70,7 @@ async def reach_position(nodes, position):
     await nodes.until(is_applied, what="all nodes have applied the entry")
 
 
-@pytest.mark.parametrize("meta_engine", ["native", "pysyncobj"])
+@pytest.mark.parametrize("meta_engine", sampled(["pysyncobj", "native"], quick_count=1))
 async def test_queries_and_metadata_changes_wait_for_no_heartbeat(tmp_path, monkeypatch, meta_engine):
     async with sealed_spread_stream(tmp_path, monkeypatch, meta_engine) as nodes:
         for node_id in NODE_IDS:

@@ -42,8 +42,15 @@ def get_watermark_ms(nodes, name="t"):
     return nodes.node(1).streams.get(name).watermark().watermark_ms
 
 
-@pytest.mark.parametrize("is_metered", [False, True])
-@pytest.mark.parametrize("age_ms", [WINDOW_MS, 48 * HOUR_MS], ids=["live", "backfill"])
+@pytest.mark.parametrize(
+    ("is_metered", "age_ms"),
+    [
+        pytest.param(True, WINDOW_MS, id="metered-live"),
+        pytest.param(False, 48 * HOUR_MS, id="backfill"),
+        pytest.param(False, WINDOW_MS, id="live", marks=pytest.mark.evidence),
+        pytest.param(True, 48 * HOUR_MS, id="metered-backfill", marks=pytest.mark.evidence),
+    ],
+)
 async def test_windows_that_outlast_the_hold_are_on_time_beside_a_faster_source(is_metered, age_ms):
     async with synced_nodes(cloud_configs=CLOUD) as (edge, cloud):
         edge.link.is_metered = is_metered
@@ -63,8 +70,15 @@ async def test_windows_that_outlast_the_hold_are_on_time_beside_a_faster_source(
         assert bool(edge.link.combined) == is_metered
 
 
-@pytest.mark.parametrize("is_metered", [False, True])
-@pytest.mark.parametrize("has_started", [False, True])
+@pytest.mark.parametrize(
+    ("is_metered", "has_started"),
+    [
+        (False, True),
+        (True, False),
+        pytest.param(False, False, marks=pytest.mark.evidence),
+        pytest.param(True, True, marks=pytest.mark.evidence),
+    ],
+)
 async def test_the_cloud_stops_waiting_for_a_position_that_stands_still(monkeypatch, is_metered, has_started):
     monkeypatch.setattr("sharding.sync.hold_rules.CLOCK_LAG_MS_MAX", 20_000)
     async with synced_nodes(cloud_configs=CLOUD) as (edge, cloud):

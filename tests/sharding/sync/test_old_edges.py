@@ -48,24 +48,38 @@ def wait_for_delivery(cloud, count):
 
 
 @pytest.mark.parametrize("release", sampled(RELEASES, quick_count=1))
-def test_an_old_edge_delivers_each_record_once_before_and_after_its_own_upgrade(tmp_path, release):
+def test_an_old_edge_delivers_each_record_once(tmp_path, release):
     with (
         start_cloud(tmp_path, ONE_PARTITION) as cloud,
         start_edge(tmp_path, cloud, ONE_PARTITION, source=export_last_release(release)) as edge,
     ):
         sent = write_events(edge, range(3))
         edge.sync_to(cloud.addresses[0], linger_ms=0)
+        wait_for_delivery(cloud, len(sent))
         sent += write_events(edge, range(3, 6))
+        wait_for_delivery(cloud, len(sent))
+        assert check_channel(cloud.read_records(), sent) == 6
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_old_edge_delivers_its_unsent_records_after_its_own_upgrade(tmp_path, release):
+    with (
+        start_cloud(tmp_path, ONE_PARTITION) as cloud,
+        start_edge(tmp_path, cloud, ONE_PARTITION, source=export_last_release(release)) as edge,
+    ):
+        sent = write_events(edge, range(3))
+        edge.sync_to(cloud.addresses[0], linger_ms=0)
         wait_for_delivery(cloud, len(sent))
 
         edge.api.call("POST", f"{TOPIC_PATH}/sync/pause")
-        sent += write_events(edge, range(6, 9))
+        sent += write_events(edge, range(3, 6))
         assert edge.node.stop() == 0
         use_source(edge.node, ROOT)
         edge.node.start()
         edge.api.call("POST", f"{TOPIC_PATH}/sync/resume")
         wait_for_delivery(cloud, len(sent))
-        assert check_channel(cloud.read_records(), sent) == 9
+        assert check_channel(cloud.read_records(), sent) == 6
 
 
 @pytest.mark.evidence

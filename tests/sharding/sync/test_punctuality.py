@@ -34,8 +34,15 @@ async def count_when_final(cloud, hour):
     return source.delivered_count, source.late_count
 
 
-@pytest.mark.parametrize("count", [1, 6])
-@pytest.mark.parametrize("is_synced_first", [False, True])
+@pytest.mark.parametrize(
+    ("is_synced_first", "count"),
+    [
+        (False, 6),
+        (True, 1),
+        pytest.param(False, 1, marks=pytest.mark.evidence),
+        pytest.param(True, 6, marks=pytest.mark.evidence),
+    ],
+)
 async def test_an_unsorted_insert_whose_delivery_outlasts_the_hold_is_on_time(is_synced_first, count):
     async with synced_nodes(partitions=count, cloud_configs=CLOUD, schema=SCHEMA) as (edge, cloud):
         edge.link.latency_s = 1.0

@@ -74,24 +74,28 @@ async def test_both_orders_end_with_the_same_settings(tmp_path):
             assert not any("retention" in name for name in topic.configs)
 
 
-@pytest.mark.parametrize(
-    ("configs", "limit_ms"),
-    [({HISTORY_RETENTION: "-3"}, WEEK_MS), ({HISTORY_RETENTION: "5000"}, 5_000), ({"retention.ms": "5000"}, 5_000)],
-)
-async def test_a_limit_that_the_user_has_set_stays(tmp_path, configs, limit_ms):
+async def test_a_limit_that_the_user_has_set_stays(tmp_path):
+    limits = [
+        ({HISTORY_RETENTION: "-3"}, WEEK_MS),
+        ({HISTORY_RETENTION: "5000"}, 5_000),
+        ({"retention.ms": "5000"}, 5_000),
+    ]
     async with view_node(tmp_path) as views:
-        await create_view_of(views, "earlier", configs)
-        await create_view_of(views, "later")
-        await views.node.topic_admin.set_topic_configs("later", configs)
-        for topic in ("earlier", "later"):
-            await alter_topic(views.node, topic, NEW_ATTRIBUTE)
-            assert get_limit_ms(views, topic) == limit_ms
+        for number, (configs, limit_ms) in enumerate(limits):
+            earlier, later = f"earlier{number}", f"later{number}"
+            await create_view_of(views, earlier, configs)
+            await create_view_of(views, later)
+            await views.node.topic_admin.set_topic_configs(later, configs)
+            for topic in (earlier, later):
+                await alter_topic(views.node, topic, NEW_ATTRIBUTE)
+                assert get_limit_ms(views, topic) == limit_ms, configs
 
 
-async def test_a_limit_that_a_view_of_release_0_3_has_set_can_be_reset_without_a_change(tmp_path):
+async def test_the_limit_that_a_view_of_release_0_3_gave_its_source_outlasts_a_reset(tmp_path):
     async with view_node(tmp_path) as views:
-        # That release gave the source of a view this setting instead of a deferral.
-        await create_view_of(views, "p", {HISTORY_RETENTION: "-3"})
+        await produce(views, {"a": 1, "b": 2, "c": 3}, topic="p")
+        # That release stored this setting with the first attributes, instead of a deferral.
+        await alter_topic(views.node, "p", TopicChanges(schema={"a": "long"}, configs={HISTORY_RETENTION: "-3"}))
         await views.node.topic_admin.set_topic_configs("p", {HISTORY_RETENTION: None})
         await alter_topic(views.node, "p", NEW_ATTRIBUTE)
         assert get_limit_ms(views, "p") == WEEK_MS

@@ -85,7 +85,7 @@ async def check(workload: TransactionWorkload) -> None:
 
 
 @pytest.mark.flow
-@pytest.mark.parametrize("seed", sampled(range(4), quick_count=2))
+@pytest.mark.parametrize("seed", sampled(range(4), quick_count=1))
 async def test_only_committed_events_are_visible(tmp_path: Path, seed: int) -> None:
     clock = FakeClock()
     async with time_node(tmp_path, clock) as node:
