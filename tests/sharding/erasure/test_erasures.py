@@ -182,7 +182,7 @@ async def write_person(node: TimeNode, topic: Topic, workload: Workload) -> set[
     return written
 
 
-@pytest.mark.parametrize("is_sealed", [False, True])
+@pytest.mark.parametrize("is_sealed", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_erased_key_is_in_no_event_time_query_of_a_plain_topic(tmp_path: Path, is_sealed: bool) -> None:
     async with packing_node(tmp_path, FakeClock()) as node:
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t"))
@@ -207,7 +207,7 @@ async def test_erased_key_is_in_no_event_time_query_of_a_plain_topic(tmp_path: P
         assert await shown() == left
 
 
-@pytest.mark.parametrize("is_sealed", [False, True])
+@pytest.mark.parametrize("is_sealed", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_erased_key_is_in_no_event_time_query_and_ranks_are_kept(tmp_path: Path, is_sealed: bool) -> None:
     clock, workload = FakeClock(), Workload(17)
     async with packing_node(tmp_path, clock) as node:

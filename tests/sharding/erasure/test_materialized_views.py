@@ -96,7 +96,7 @@ async def test_a_straggler_leaves_the_disk_after_the_margin_is_used_up(tmp_path)
         assert files_with(tmp_path, ADA.encode()) == []
 
 
-@pytest.mark.parametrize("name", ["v", "a"])
+@pytest.mark.parametrize("name", [pytest.param("v", marks=pytest.mark.evidence), "a"])
 async def test_a_step_that_read_the_key_before_the_erasure_cannot_commit(tmp_path, name):
     async with view_node(tmp_path) as one:
         await fill(one)
@@ -150,7 +150,7 @@ async def test_a_materialized_view_that_copies_the_key_during_the_request_is_era
         assert await one.rows(name="new") == [(960, 960), (999, 999)]
 
 
-@pytest.mark.parametrize("is_repaired", [False, True])
+@pytest.mark.parametrize("is_repaired", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_former_sources_count_and_the_others_are_listed_without_forbidden_names(tmp_path, is_repaired):
     async with view_node(tmp_path) as one:
         await fill(one)
@@ -185,8 +185,17 @@ async def post(one, key, status=202):
     return response.json()
 
 
-@pytest.mark.parametrize("query", ["SELECT * FROM t WHERE n % 2 = 1", PAIRS], ids=["rows", "pattern"])
-@pytest.mark.parametrize("is_gone", [False, True])
+@pytest.mark.parametrize(
+    ("query", "is_gone"),
+    [
+        pytest.param("SELECT * FROM t WHERE n % 2 = 1", False, id="rows"),
+        pytest.param(PAIRS, True, id="pattern of a deleted source"),
+        pytest.param(
+            "SELECT * FROM t WHERE n % 2 = 1", True, id="rows of a deleted source", marks=pytest.mark.evidence
+        ),
+        pytest.param(PAIRS, False, id="pattern", marks=pytest.mark.evidence),
+    ],
+)
 async def test_an_avro_key_that_the_source_no_longer_shows_is_found(tmp_path, query, is_gone):
     async with view_node(tmp_path) as one:
         schema_id = await RegistryClient(one.time.instance.assembly).register("other", '"string"')

@@ -107,7 +107,11 @@ def call_after(monkeypatch, owner, name, action):
 
 @pytest.mark.parametrize(
     "changes",
-    [SCHEMA, TopicChanges(configs=VIEWS, partitions=2), TopicChanges(configs={"runs.enabled": "true"})],
+    [
+        SCHEMA,
+        TopicChanges(configs=VIEWS, partitions=2),
+        pytest.param(TopicChanges(configs={"runs.enabled": "true"}), marks=pytest.mark.evidence),
+    ],
     ids=["schema", "views", "runs"],
 )
 async def test_a_plain_topic_becomes_a_stream_only_after_its_erasure(tmp_path, changes):

@@ -314,7 +314,7 @@ async def test_events_in_evicted_runs_are_counted_once(tmp_path, has_records):
         assert [one.found for one in (await describe(nodes, "s")).nodes] == [6]
 
 
-@pytest.mark.parametrize("kinds", [["read"], ["read", "head"], ["delete"]])
+@pytest.mark.parametrize("kinds", [pytest.param(["read"], marks=pytest.mark.evidence), ["read", "head"], ["delete"]])
 async def test_a_denied_pack_keeps_an_erasure_open_while_the_others_are_cleaned(tmp_path, monkeypatch, kinds):
     monkeypatch.setattr(object_scrub, "RETRY_S", 0.03)
     monkeypatch.setattr(janitor, "DENIED_RETRY_S", 0.03)

@@ -117,7 +117,7 @@ async def produce(cluster: ScrubbedCluster, stop: asyncio.Event) -> list[bytes]:
     return sent
 
 
-@pytest.mark.parametrize("replicas", [(1,), (2, 3)])
+@pytest.mark.parametrize("replicas", [pytest.param((1,), marks=pytest.mark.evidence), (2, 3)])
 @pytest.mark.real_time
 async def test_bit_flips_in_every_kind_of_file_are_repaired_under_load(
     tmp_path: Path, replicas: tuple[int, ...]

@@ -98,7 +98,7 @@ def table_of(rows: list[Record]) -> dict[bytes, bytes]:
     return table
 
 
-@pytest.mark.parametrize("seed", sampled(range(4), quick_count=2))
+@pytest.mark.parametrize("seed", sampled(range(4), quick_count=1))
 async def test_readers_get_the_newest_values_in_random_histories(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -78,7 +78,7 @@ async def test_a_failed_entry_is_repeated_and_no_purge_ends_before_it(tmp_path):
         assert (await list_packs(one, bucket), one.storage.records.get_purges(one.topic_id).finished) == (keys, 1)
 
 
-@pytest.mark.parametrize("kinds", [["read"], ["delete"], ["read", "delete"]])
+@pytest.mark.parametrize("kinds", [["read"], ["delete"], pytest.param(["read", "delete"], marks=pytest.mark.evidence)])
 async def test_a_denied_entry_of_an_earlier_leader_delays_nothing(tmp_path, kinds):
     async with site(tmp_path, bucket := MemoryBucket()) as one:
         await pause_service("object store maintenance")

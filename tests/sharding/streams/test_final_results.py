@@ -63,8 +63,15 @@ async def first_total(trades, attribute="quantity"):
         await trades.node.node.shard_access.catalog_barrier()
 
 
-@pytest.mark.parametrize("is_sealed", [False, True])
-@pytest.mark.parametrize("fault", ["outage", "denial"])
+@pytest.mark.parametrize(
+    ("fault", "is_sealed"),
+    [
+        ("outage", False),
+        ("denial", True),
+        pytest.param("outage", True, marks=pytest.mark.evidence),
+        pytest.param("denial", False, marks=pytest.mark.evidence),
+    ],
+)
 async def test_a_final_query_fails_until_the_schema_arrives(tmp_path, fault, is_sealed):
     registry = FakeRegistry()
     registry.is_down, registry.known = fault == "outage", range(0)

@@ -16,8 +16,15 @@ from tests.support.time_node import time_node
 pytestmark = pytest.mark.virtual_time
 
 
-@pytest.mark.parametrize("order", [Order.TIME, Order.ARRIVAL])
-@pytest.mark.parametrize("has_index", [True, False])
+@pytest.mark.parametrize(
+    ("order", "has_index"),
+    [
+        (Order.TIME, True),
+        (Order.ARRIVAL, False),
+        pytest.param(Order.TIME, False, marks=pytest.mark.evidence),
+        pytest.param(Order.ARRIVAL, True, marks=pytest.mark.evidence),
+    ],
+)
 async def test_each_event_is_delivered_once_across_seals(tmp_path: Path, order: Order, has_index: bool) -> None:
     clock, story, received = FakeClock(), Workload(3), []
     async with time_node(tmp_path, clock) as node:

@@ -19,8 +19,11 @@ from tests.support.stream_cluster import VALUE, stream_cluster
 pytestmark = pytest.mark.virtual_time
 
 T0 = 1_600_000_000_000
+SPREAD = {"replicas": [[1], [2]]}
 SHAPES = pytest.mark.parametrize(
-    ("size", "options"), [(1, {}), (3, {}), (2, {"replicas": [[1], [2]]})], ids=["one", "three", "spread"]
+    ("size", "options"),
+    [(1, {}), pytest.param(3, {}, marks=pytest.mark.evidence), (2, SPREAD)],
+    ids=["one", "three", "spread"],
 )
 
 
@@ -124,7 +127,7 @@ async def test_a_lease_without_newer_events_is_bounded_too(tmp_path, monkeypatch
         assert (watermark_ms > held_ms, late_count) == (True, 0 if is_silent else 2)
 
 
-@pytest.mark.parametrize(("size", "options"), [(1, {}), (2, {"replicas": [[1], [2]]})], ids=["one", "spread"])
+@pytest.mark.parametrize(("size", "options"), [(1, {}), (2, SPREAD)], ids=["one", "spread"])
 async def test_a_node_that_is_short_of_memory_lifts_the_leases(tmp_path, size, options, caplog):
     async with loading(tmp_path, size, **options) as load:
         await load.lease(T0)

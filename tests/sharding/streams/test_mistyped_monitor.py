@@ -122,7 +122,11 @@ async def test_a_query_of_new_events_counts_only_those(tmp_path):
         assert [(one.count, one.total, one.offset) for one in await query(stream, after=as_of)] == [(1, 3, 13)]
 
 
-@pytest.mark.parametrize("attributes", [{"n": "long"}, {"n": "long", "x": "string"}], ids=["declared", "retyped"])
+@pytest.mark.parametrize(
+    "attributes",
+    [pytest.param({"n": "long"}, marks=pytest.mark.evidence), {"n": "long", "x": "string"}],
+    ids=["declared", "retyped"],
+)
 async def test_an_attribute_that_changed_after_the_seal_is_counted(tmp_path, monkeypatch, attributes):
     monkeypatch.setattr(merger, "_find_newest_outdated", lambda *_: None)
     async with time_node(tmp_path, FakeClock()) as node:

@@ -47,7 +47,9 @@ async def separate_leaders(cluster):
     return NodeId(cluster.leader("t", 0).node_id), NodeId(cluster.leader("t", 1).node_id)
 
 
-@pytest.mark.parametrize(("size", "has_remote_producers"), [(1, True), (1, False), (3, True)])
+@pytest.mark.parametrize(
+    ("size", "has_remote_producers"), [(1, True), (1, False), pytest.param(3, True, marks=pytest.mark.evidence)]
+)
 async def test_every_deadline_passes_within_two_seconds_plus_the_setting(cluster_of, size, has_remote_producers):
     async with cluster_of(size, has_remote_producers=has_remote_producers) as cluster:
         await asyncio.sleep(6)
@@ -117,7 +119,7 @@ async def test_an_outage_of_the_broker_is_not_silence(cluster_of, size, outage):
         assert lag_ms(cluster) <= ADVANCE_MS + 2_000
 
 
-@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("size", [pytest.param(1, marks=pytest.mark.evidence), 3])
 async def test_rejections_for_a_missing_writer_schema_are_not_silence(cluster_of, size):
     async with cluster_of(size, configs={**CONFIGS, "event_time_path": "ts"}) as cluster:
         await separate_leaders(cluster) if size > 1 else None

@@ -53,7 +53,9 @@ async def fleet_of(folder, size=1, hold_ms=30_000, **options):
 
 
 @pytest.mark.parametrize(
-    ("size", "options"), [(1, {}), (3, {}), (2, {"replicas": [[1], [2]]})], ids=["one", "three", "spread"]
+    ("size", "options"),
+    [(1, {}), pytest.param(3, {}, marks=pytest.mark.evidence), (2, {"replicas": [[1], [2]]})],
+    ids=["one", "three", "spread"],
 )
 async def test_an_outage_within_the_hold_makes_nothing_late(tmp_path, size, options):
     async with fleet_of(tmp_path, size, **options) as fleet:
@@ -90,7 +92,7 @@ async def test_an_unsent_record_of_1970_does_not_lower_a_watermark(tmp_path):
         assert await fleet.late_count() == 1
 
 
-@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.evidence)])
 async def test_an_edge_whose_clock_is_a_week_slow_does_not_hold_the_others(tmp_path, size, caplog):
     async with stream_cluster(tmp_path, size, recovery_ms=0) as cloud:
         await cloud.create("in")
@@ -134,7 +136,13 @@ async def reject(cloud):
 
 @pytest.mark.parametrize(
     ("outage", "size", "away_s", "late_count"),
-    [(restart, 1, 66, 0), (restart, 1, 74, 1), (restart, 2, 66, 0), (stall, 1, 66, 0), (reject, 1, 66, 0)],
+    [
+        (restart, 1, 66, 0),
+        (restart, 1, 74, 1),
+        (restart, 2, 66, 0),
+        pytest.param(stall, 1, 66, 0, marks=pytest.mark.evidence),
+        (reject, 1, 66, 0),
+    ],
 )
 async def test_an_outage_of_the_cloud_restarts_the_hold_and_adds_a_retry(tmp_path, outage, size, away_s, late_count):
     async with fleet_of(tmp_path, size, hold_ms=10_000, replicas=[[1], [size]]) as fleet:
@@ -184,7 +192,7 @@ async def test_a_source_holds_from_its_registration_until_all_its_channels_are_o
         assert await fleet.lag_ms() < 5_000
 
 
-@pytest.mark.parametrize("hold_ms", [30_000, -1])
+@pytest.mark.parametrize("hold_ms", [pytest.param(30_000, marks=pytest.mark.evidence), -1])
 async def test_the_channels_that_a_replaced_device_lacks_stop_holding(tmp_path, hold_ms):
     async with fleet_of(tmp_path, hold_ms=hold_ms) as fleet:
         old = [
@@ -267,7 +275,7 @@ async def test_a_blocked_replay_holds_only_for_the_bound(tmp_path):
         assert (await fleet.describe()).watermark_ms == old_ms
 
 
-@pytest.mark.parametrize("hold_ms", [30_000, -1])
+@pytest.mark.parametrize("hold_ms", [pytest.param(30_000, marks=pytest.mark.evidence), -1])
 async def test_a_replay_that_the_watermark_has_passed_holds_nothing(tmp_path, hold_ms):
     async with fleet_of(tmp_path, hold_ms=hold_ms) as fleet:
         for _ in range(5):

@@ -71,7 +71,10 @@ async def test_only_a_node_with_many_active_streams_defers_ticks(tmp_path, monke
         assert await count_ticks(cluster) >= 9
 
 
-@pytest.mark.parametrize("configs", [{"tick_ms": "250"}, {"late_policy": "side"}, {"late_policy": "reject"}])
+@pytest.mark.parametrize(
+    "configs",
+    [{"tick_ms": "250"}, {"late_policy": "side"}, pytest.param({"late_policy": "reject"}, marks=pytest.mark.evidence)],
+)
 async def test_an_explicit_interval_and_strict_late_policies_are_never_deferred(tmp_path, configs):
     async with written_cluster(tmp_path, 1, configs) as cluster:
         assert await count_ticks(cluster) >= 9
@@ -120,7 +123,9 @@ async def test_sql_and_offset_listings_are_not_readers(tmp_path):
         assert await count_ticks(cluster) == 1
 
 
-@pytest.mark.parametrize("replicas", [[[1, 2], [2, 1]], [[1], [2]]], ids=["follower", "spread"])
+@pytest.mark.parametrize(
+    "replicas", [pytest.param([[1, 2], [2, 1]], marks=pytest.mark.evidence), [[1], [2]]], ids=["follower", "spread"]
+)
 async def test_a_view_on_another_node_is_fresh_from_its_first_read_until_its_last_wait(tmp_path, replicas):
     async with written_cluster(tmp_path, 2, {"replicas": replicas}) as cluster:
         assert cluster.leader("t", 1) is not cluster.leader("t", 0)

@@ -44,7 +44,7 @@ def decode(declaration, values, schema=ORDER):
     return decode_cells({"x": declaration}, [*map(make_record, values)], make_schemas(schema))["x"]
 
 
-@pytest.mark.parametrize("seed", sampled(range(20), quick_count=8))
+@pytest.mark.parametrize("seed", sampled(range(20), quick_count=3))
 def test_the_kernel_and_python_agree_on_random_schemas_and_records(seed):
     assert list(binary_differences(random.Random(seed), built_kernel())) == []
 

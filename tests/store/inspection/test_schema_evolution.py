@@ -24,6 +24,7 @@ from store.model.declarations import Declaration, expand_names
 from store.model.field_ids import list_digests
 from store.model.schema import Schema, alter_schema
 from tests.support.registry_fixtures import avro, decode_cells, make_record, prefix, serialized
+from tests.support.tiers import sampled
 
 ATTRIBUTE_TYPES = {"int": "long", "long": "long", "double": "double", "boolean": "boolean", "string": "string"}
 PROTOBUF_TYPES = {"int": "INT32", "long": "INT64", "boolean": "BOOL"}
@@ -184,7 +185,7 @@ def as_text(value):
     return value.decode() if isinstance(value, bytes) else value
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=4))
 def test_a_chain_of_avro_changes_gives_the_values_of_fastavro(seed):
     random, versions = make_chain(seed)
     schemas = [*map(to_avro, versions)]
@@ -213,7 +214,7 @@ def with_later_names(reader, writer):
     return {**reader, "fields": fields}
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=4))
 def test_a_chain_of_protobuf_changes_gives_the_values_of_the_generated_class(seed):
     random, versions = make_chain(seed)
     files = [proto(**to_messages(one)) for one in versions]
@@ -234,7 +235,7 @@ def test_a_chain_of_protobuf_changes_gives_the_values_of_the_generated_class(see
 
 
 @pytest.mark.parametrize("convert", [to_avro, lambda one: proto(**to_messages(one))], ids=["avro", "protobuf"])
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", sampled(range(4), quick_count=2))
 def test_the_suggested_commands_end_all_warnings(seed, convert):
     _, versions = make_chain(seed)
     cache, declared = cache_of(*map(convert, versions)), expand_names(declare_leaves(versions[1]))

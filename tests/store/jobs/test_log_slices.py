@@ -16,6 +16,7 @@ from store.model.ticks import Tick, no_tick
 from store.packs.format import compress_frame
 from tests.store.jobs.small_batches import write_single_records
 from tests.support.kernel import built_kernel
+from tests.support.tiers import sampled
 
 
 def make_blocks(partition, rows, block_rows):
@@ -31,7 +32,7 @@ def list_read(*arguments):
     return [tuple(row) for row in np.concatenate(columns).tolist()]
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", sampled(range(8), quick_count=3))
 def test_blocks_and_slices_are_merged_as_if_all_were_sorted(tmp_path, monkeypatch, seed):
     rng = random.Random(seed)
     monkeypatch.setattr(log_slices, "MERGED_ROWS", rng.choice((1, 20, 1000)))

@@ -17,6 +17,7 @@ from store.packs.reader import PackFile
 from store.records.batches import encode_batch
 from tests.store.jobs.small_batches import write_single_records
 from tests.support.kernel import built_kernel
+from tests.support.tiers import sampled
 
 T0 = 1_700_000_000_000
 
@@ -108,7 +109,7 @@ def test_a_truncated_or_missing_segment_produces_no_pack(tmp_path: Path) -> None
         PackJob.unpack(b"\xc1")
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", sampled(range(6), quick_count=3))
 def test_reading_in_bulk_gives_the_same_pack(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """Frames end by size, by arrival time and at gaps, and blocks and reads end anywhere in them."""
     rng = random.Random(seed)

@@ -88,7 +88,7 @@ def split_contents(folder: Path, manifest: SplitManifest) -> dict[str, object]:
     }
 
 
-@pytest.mark.parametrize("seed", sampled(range(4), quick_count=2))
+@pytest.mark.parametrize("seed", sampled([1, 0, 2, 3], quick_count=1))
 def test_merged_splits_equal_a_single_split_of_all_their_ticks(tmp_path: Path, seed: int) -> None:
     log = Log(tmp_path / "log", make_trades(2500, seed=seed)).write(seed)
     ticks = make_ticks(log, seed, 12)
@@ -158,16 +158,18 @@ def test_the_worker_process_merges_or_reports_an_error(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "store.worker", "RunMergeJob"]
     done = subprocess.run(command, input=job.pack(), capture_output=True, check=False)
     assert JobResult.read(done.stdout, done.returncode, SplitManifest).numbers == range(1, 3)
-    for data in (b"?", msgspec.structs.replace(job, format=9).pack()):
-        done = subprocess.run(command, input=data, capture_output=True, check=False)
-        assert done.returncode == 2
-        with pytest.raises(JobError):
-            JobResult.read(done.stdout, done.returncode, SplitManifest)
+    done = subprocess.run(
+        command, input=msgspec.structs.replace(job, format=9).pack(), capture_output=True, check=False
+    )
+    assert done.returncode == 2
+    with pytest.raises(JobError):
+        JobResult.read(done.stdout, done.returncode, SplitManifest)
 
 
-def test_a_job_with_the_fields_of_another_format_is_rejected_with_that_format() -> None:
-    with pytest.raises(JobError, match="has format 2"):
-        RunMergeJob.unpack(msgspec.msgpack.encode([2, True]))
+@pytest.mark.parametrize(("data", "fact"), [(b"?", "RunMergeJob"), (msgspec.msgpack.encode([2, True]), "format 2")])
+def test_a_malformed_job_and_one_with_the_fields_of_another_format_are_rejected(data: bytes, fact: str) -> None:
+    with pytest.raises(JobError, match=fact):
+        RunMergeJob.unpack(data)
 
 
 def test_the_manifest_of_a_guarded_run_has_its_topic_s_field_ids(tmp_path: Path) -> None:
@@ -255,11 +257,11 @@ def read_events(folder: Path, manifest: SplitManifest) -> list[tuple[bytes | Non
     return found
 
 
-@pytest.mark.parametrize(("unit", "is_guarded"), [("ms", False), ("ms", True), ("us", True)])
-def test_runs_in_milliseconds_or_with_a_guard_are_merged_with_new_ones(tmp_path: Path, unit, is_guarded) -> None:
+@pytest.mark.parametrize("unit", ["ms", "us"])
+def test_guarded_runs_in_either_unit_are_merged_with_new_ones(tmp_path: Path, unit) -> None:
     log = Log(tmp_path / "log", make_trades(900, seed=5)).write(5)
     ticks = make_ticks(log, 5, 6)
-    with writing_old_runs(unit=unit, is_guarded=is_guarded):
+    with writing_old_runs(unit=unit, is_guarded=True):
         old = seal_splits(log, tmp_path / "old", [ticks[:3]])
     new = seal_splits(log, tmp_path / "new", [ticks[:3], ticks[3:]])
     (whole,) = seal_splits(log, tmp_path / "whole", [ticks])

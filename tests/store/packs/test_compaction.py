@@ -32,6 +32,7 @@ from store.records.batches import (
     split_batches,
 )
 from store.records.erasures import Erasure, erase_from_batch
+from tests.support.tiers import sampled
 
 T0 = 1_700_000_000_000
 TOPIC = b"t" * 16
@@ -91,7 +92,7 @@ def apply_updates(rows: list[Record]) -> dict[bytes, bytes]:
     return table
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", sampled(range(8), quick_count=3))
 def test_the_latest_record_of_each_key_is_kept_unchanged(seed: int) -> None:
     rng = random.Random(seed)
     batches = updates(rng, 600, rng.choice([1, 9, 300]))
@@ -270,7 +271,7 @@ def test_the_max_timestamp_of_a_rewritten_pack_belongs_to_a_remaining_record(tmp
     assert (head.greatest_ms, head.marker_count) == (T0, 1)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", sampled(range(6), quick_count=3))
 def test_merged_packs_contain_all_input_batches_from_the_log_start_offsets(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     parts = {partition: updates(rng, 300, 9) for partition in (0, 3)}
@@ -301,7 +302,7 @@ def test_a_merge_preserves_gaps(tmp_path: Path) -> None:
     assert pack.find_row(0, batches[4].base_offset) is not None
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", sampled(range(6), quick_count=3))
 def test_reads_continue_across_compaction_holes(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     batches = updates(rng, 3000, 7)

@@ -11,6 +11,7 @@ from store.packs.time_scan import find_pack_pieces
 from store.packs.writer import ArrivedBatch, PackWriter, build_frames
 from store.records.batches import split_batches
 from tests.store.packs.test_reader import make_batches as made
+from tests.support.tiers import sampled
 
 TOPIC = b"t" * 16
 
@@ -23,7 +24,7 @@ def write(path: Path, partition: int, batches: list[ArrivedBatch]) -> Path:
     return path
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=4))
 def test_reads_equal_the_log_for_any_set_of_packs(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     sizes = [(rng.randint(1, 4), rng.choice([5, 900, 40_000, 300_000]), 1000) for _ in range(40)]

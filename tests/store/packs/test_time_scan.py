@@ -130,7 +130,7 @@ def scan_rows(source: Source, span: TimeRange, attributes: Sequence[str]) -> lis
     return [row for block in blocks for row in to_rows(block)]
 
 
-@pytest.mark.parametrize("seed", sampled(range(12), quick_count=6))
+@pytest.mark.parametrize("seed", sampled(range(12), quick_count=3))
 def test_a_direct_scan_equals_a_time_index(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     batches = make_batches(rng, 120, rng.choice([0, 20, 3_000, 1_000_000]), has_old=seed % 4 == 0)

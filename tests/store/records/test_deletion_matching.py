@@ -48,7 +48,7 @@ def list_hit_offsets(hits):
     return {hit.digest: (hit.count, hit.first_offset, hit.last_offset) for hit in hits}
 
 
-@pytest.mark.parametrize("seed", sampled(range(60), quick_count=3))
+@pytest.mark.parametrize("seed", sampled(range(60), quick_count=2))
 def test_every_reader_selects_the_records_of_the_model(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(run_writer, "ROW_GROUP_EVENTS", 8)
     rng, origin_ms = random.Random(seed), (-1, 1_767_600_000_000)[seed % 2]

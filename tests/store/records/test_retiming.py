@@ -18,6 +18,7 @@ from store.records.batches import (
     validate_batch,
 )
 from store.records.retiming import PRODUCED_HEADER, producer_timestamp, retime_batch
+from tests.support.tiers import example_count
 
 PIECES = st.none() | st.binary(max_size=70)
 HEADERS = st.lists(st.tuples(st.sampled_from(["", "h", "timesplit.producee"]), PIECES), max_size=2).map(tuple)
@@ -31,7 +32,7 @@ def retime(batch, times, **options):
 
 
 @pytest.mark.usefixtures("twin")
-@settings(max_examples=40)
+@settings(max_examples=example_count(40))
 @given(ROWS, st.sampled_from(Compression), st.booleans())
 def test_only_timestamps_change_and_the_old_ones_can_be_kept(rows, codec, keeps_produced):
     sent = [Record(offset, old, *rest) for offset, (old, _, *rest) in enumerate(rows)]

@@ -19,6 +19,7 @@ from store.runs.parquet_pages import CODES, PLAIN, NumericPageReader, list_pages
 from tests.support.damage import damaged
 from tests.support.kernel import built_kernel
 from tests.support.packed_deltas import decode_page, packed
+from tests.support.tiers import sampled
 
 longs = st.integers(-(2**63), 2**63 - 1)
 near = st.integers(-5, 300)
@@ -122,7 +123,7 @@ def test_without_the_kernel_arrow_reads(tmp_path: Path, monkeypatch: pytest.Monk
     opened.release()
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", sampled(range(40), quick_count=12))
 @pytest.mark.parametrize("has_dictionary", [False, True])
 def test_a_damaged_page_raises_or_has_the_right_number_of_values(
     tmp_path: Path, seed: int, has_dictionary: bool

@@ -65,7 +65,12 @@ async def resume(one, query, name):
 
 @pytest.mark.parametrize(
     ("names", "stage", "is_merged"),
-    [("t", "early", False), ("vw", "early", False), ("vw", None, False), ("vw", None, True)],
+    [
+        ("t", "early", False),
+        ("vw", "early", False),
+        pytest.param("vw", None, False, marks=pytest.mark.evidence),
+        ("vw", None, True),
+    ],
 )
 async def test_no_row_is_repeated_or_changed(stages, tmp_path, names, stage, is_merged):
     data = assemble(stages, tmp_path, {stages.shards[name]: stage for name in names})

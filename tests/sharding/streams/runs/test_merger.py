@@ -162,9 +162,9 @@ def test_splits_with_different_schemas_are_not_merged() -> None:
     assert [one.number for one in chosen] == [*range(14, 22)]
 
 
-async def append_and_seal(node: TimeNode, topic: Topic, workload: Workload, count: int) -> None:
+async def append_and_seal(node: TimeNode, topic: Topic, workload: Workload, count: int, batch_count: int = 10) -> None:
     for _ in range(count):
-        await workload.append(node, topic)
+        await workload.append(node, topic, batch_count)
         assert await node.seal(topic) is not None
 
 
@@ -183,9 +183,10 @@ async def test_results_views_and_cursors_are_unchanged_by_a_merge(tmp_path: Path
     # Merge in a worker process, as in production.
     async with time_node(tmp_path, clock, merge_runs=None) as node:
         topic = await node.create(**CONFIGS)
-        await append_and_seal(node, topic, workload, 10)
+        await append_and_seal(node, topic, workload, 10, batch_count=3)
         await node.settle(topic)
         before = await check_views(node, topic, workload)
+        assert before[ViewKind.LATE, 0], "The workload produced no late event."
         events = await query_events(node, topic, EventsQuery())
         totals = (await node.node.streams.get("t").aggregate(AggregateQuery())).table
         old = published_files(node)
@@ -317,7 +318,7 @@ async def test_the_ledgers_in_footers_are_merged_into_pages_that_read_the_same(t
     async with time_node(tmp_path, FakeClock()) as node:
         topic = await node.create(**CONFIGS)
         history = node.services.topics.by_id[topic.topic_id.bytes].history
-        await append_and_seal(node, topic, workload, 9)
+        await append_and_seal(node, topic, workload, 9, batch_count=3)
         assert (len(history.splits), has_footer_ledger()) == (9, True)
         await node.settle(topic)
         before = await check_views(node, topic, workload), await search_views()

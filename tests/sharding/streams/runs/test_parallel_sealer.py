@@ -57,7 +57,11 @@ def list_files(folder: Path, node_id):
     return find_paths(folder / f"node{node_id}" / "topics", "*/*/*")
 
 
-@pytest.mark.parametrize("replicas", [[[1], [2], [3]], [[1, 2, 3], [2, 3, 1]]], ids=["spread", "whole"])
+@pytest.mark.parametrize(
+    "replicas",
+    [[[1], [2], [3]], pytest.param([[1, 2, 3], [2, 3, 1]], marks=pytest.mark.evidence)],
+    ids=["spread", "whole"],
+)
 @pytest.mark.real_time
 async def test_later_splits_are_sealed_on_other_nodes_and_published_in_order(tmp_path, monkeypatch, replicas):
     jobs = Jobs(monkeypatch, 0, 1)

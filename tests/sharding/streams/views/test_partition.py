@@ -39,7 +39,12 @@ def record_reads(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 @pytest.mark.parametrize("is_sealed", [False, True])
 @pytest.mark.parametrize(
     "sizes",
-    [[LARGE] * 100, [SMALL] * 70 + [LARGE] * 100 + [SMALL] * 70, [SMALL] * 70 + [5 * BOUND] * 10, [SMALL] * 2_000],
+    [
+        pytest.param([LARGE] * 100, marks=pytest.mark.evidence),
+        [SMALL] * 70 + [LARGE] * 100 + [SMALL] * 70,
+        [SMALL] * 70 + [5 * BOUND] * 10,
+        [SMALL] * 2_000,
+    ],
     ids=["large", "large among small", "each beyond the bound", "small"],
 )
 async def test_bytes_read_by_a_fetch_are_bounded(
