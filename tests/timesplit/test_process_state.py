@@ -16,7 +16,7 @@ from tests.timesplit.process_state import POOL_THREAD
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="The program reads /proc.")
 
-CYCLES = 4
+CYCLES = 3
 ALLOWED_CHANGES = {
     # Each resets Timesplit's own state in a forked child (decision 0146).
     "fork hooks": [

@@ -452,6 +452,7 @@ def find_leader(node: NodeProcess, topic: str, partition: int) -> str:
     return f"{leader.host}:{leader.port}"
 
 
+@pytest.mark.evidence
 def test_a_cluster_is_saved_and_restored_through_any_node(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path).start() as cluster:
         first, last = cluster.nodes[1], cluster.nodes[3]

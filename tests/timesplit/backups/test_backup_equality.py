@@ -4,7 +4,6 @@ import asyncio
 import json
 import shutil
 import tarfile
-from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
@@ -15,8 +14,6 @@ import pytest
 from oscompat.folders import find_paths
 from sharding.api.topics import NewTopic
 from sharding.cluster.catalog import TopicRecord
-from sharding.streams.runs import sealer as sealing
-from sharding.streams.runs.seal_job import SealPlan
 from store.model.events import Record
 from store.records.batches import decode_records
 from store.runs.timestamp_units import microsecond_columns
@@ -69,7 +66,7 @@ async def test_a_key_whose_tombstone_expired_between_two_backups_stays_deleted(t
         assert await read_keys(nodes, "copy") == await read_keys(nodes, "t") == [(4, b"bob")]
 
 
-@pytest.mark.parametrize("configs", [{}, STREAM])
+@pytest.mark.parametrize("configs", [pytest.param({}, marks=pytest.mark.evidence), STREAM])
 async def test_an_erasure_reaches_the_packs_of_an_interrupted_backup(tmp_path: Path, configs: dict[str, str]) -> None:
     async with backup_nodes(tmp_path) as nodes:
         await nodes.http("POST", "/topics", {"name": "t", "configs": configs})
@@ -122,15 +119,16 @@ async def test_a_topic_that_lost_half_a_batch_before_it_got_a_schema_is_sealed_a
         assert await read_keys(nodes, "copy.__time") == await read_keys(nodes, "t.__time") == [(0, b"c")]
 
 
-async def test_runs_in_milliseconds_and_in_microseconds_are_restored_with_their_times(tmp_path, monkeypatch) -> None:
+async def test_runs_in_milliseconds_and_in_microseconds_are_restored_with_their_times(tmp_path) -> None:
     async def read_events(name):
         return (await nodes.http("GET", f"/topics/{name}/events", columns="_ts,_offset,at", format="json"))["rows"]
 
     async with backup_nodes(tmp_path) as nodes:
         await nodes.http("POST", "/topics", {"name": "t", "configs": {"schema": '{"at": "timestamp"}'}})
-        for row, use_microseconds in enumerate((False, True)):
-            monkeypatch.setattr(sealing, "SealPlan", partial(SealPlan, use_microseconds=use_microseconds))
-            await nodes.produce("t", 0, [Record(0, T0 + row, None, b'{"at": %d}' % (T0 - row))])
+        # A time that has no 64-bit number of microseconds keeps its run in milliseconds, like those of data format 6.
+        times = [T0 * 1_000_000, T0]
+        for row, at in enumerate(times):
+            await nodes.produce("t", 0, [Record(0, T0 + row, None, b'{"at": %d}' % at)])
             await nodes.http("POST", "/topics/t/splits/seal")
         runs = find_paths(tmp_path, "node1/topics/*/*/main*.parquet")
         assert [microsecond_columns(pq.read_metadata(run)) for run in runs] == [set(), {"_ts", "at"}]
@@ -138,7 +136,7 @@ async def test_runs_in_milliseconds_and_in_microseconds_are_restored_with_their_
         assert await nodes.read_log("t", 1) == [(2, 2, [])], "only the runs have the records"
         await nodes.backup()
         await nodes.restore("t", "copy")
-        expected = [{"_ts": T0 + row, "_offset": row, "at": T0 - row} for row in range(2)]
+        expected = [{"_ts": T0 + row, "_offset": row, "at": at} for row, at in enumerate(times)]
         assert await read_events("copy") == await read_events("t") == expected
 
 

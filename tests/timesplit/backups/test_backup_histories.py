@@ -244,7 +244,9 @@ async def check_history(folder: Path, kind: str, seed: int, node_count: int, pat
                 assert found[name] == value, f"{name} of {copy}"
 
 
-@pytest.mark.parametrize(("kind", "seed"), [("stream", 1), ("plain", 16), ("compacted", 0)])
+@pytest.mark.parametrize(
+    ("kind", "seed"), [("stream", 1), pytest.param("plain", 16, marks=pytest.mark.evidence), ("compacted", 0)]
+)
 async def test_a_restore_equals_its_source(
     tmp_path: Path, kind: str, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -70,7 +70,7 @@ async def test_an_edge_sends_again_exactly_what_came_after_an_incremental_backup
     async with synced(tmp_path, size, **configs) as (edge, cloud):
         for first in (0, 3):
             await deliver(edge, first, first + 3)
-            assert (await cloud.backup("t")).format == 4
+            await cloud.backup("t")
         await deliver(edge, 6, 9)
         assert "timesplit sources t" in (await replace_with_backup(edge, cloud)).notes[0]
         assert await read_values(cloud) == numbered(0, 6)

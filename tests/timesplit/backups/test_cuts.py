@@ -119,7 +119,7 @@ async def test_incremental_backups_of_overlapping_transactions_are_exact(tmp_pat
                 assert progress == exactly(max(progress[0], 1))
 
 
-@pytest.mark.parametrize("has_cuts", [True, False])
+@pytest.mark.parametrize("has_cuts", [True, pytest.param(False, marks=pytest.mark.evidence)])
 async def test_results_behind_an_open_transaction_are_saved_and_it_follows_in_the_next_backup(
     tmp_path, monkeypatch, has_cuts
 ):
@@ -289,7 +289,10 @@ async def test_a_backup_without_an_exact_cut_is_inexact_only_with_transactions(t
         assert not any(topic.is_exact for topic in (await nodes.backup()).topics)
 
 
-@pytest.mark.parametrize(("compaction_count", "expected"), [(0, exactly(2)), (1, exactly(3)), (2, (3, [1, 2, 3], 4))])
+@pytest.mark.parametrize(
+    ("compaction_count", "expected"),
+    [pytest.param(0, exactly(2), marks=pytest.mark.evidence), (1, exactly(3)), (2, (3, [1, 2, 3], 4))],
+)
 async def test_a_compaction_after_the_cut_leads_to_a_later_cut_and_then_to_a_warning(
     tmp_path, monkeypatch, compaction_count, expected
 ):
@@ -309,7 +312,9 @@ async def test_a_compaction_after_the_cut_leads_to_a_later_cut_and_then_to_a_war
         assert await read_progress(nodes) == expected
 
 
-@pytest.mark.parametrize(("purge_count", "copy_count"), [(1, 0), (1, 1), (3, 1)])
+@pytest.mark.parametrize(
+    ("purge_count", "copy_count"), [pytest.param(1, 0, marks=pytest.mark.evidence), (1, 1), (3, 1)]
+)
 async def test_input_that_is_purged_after_the_cut_leads_to_a_later_cut(tmp_path, monkeypatch, purge_count, copy_count):
     async with application(tmp_path) as (nodes, copier):
         await copier.copy(copy_count)

@@ -16,6 +16,7 @@ from tests.support.backup_nodes import backup_nodes
 from tests.support.last_release import FORMAT_10_RELEASE, export_last_release
 from tests.support.range_deletions import delete_range
 from tests.support.services import pause_service, paused_service
+from tests.support.tiers import sampled
 from tests.support.view_node import START_MS, SUMS
 from timesplit.backups import deletions
 from timesplit.backups.layout import read_backup
@@ -31,6 +32,7 @@ SPAN = TimeRange(first_ms=T0 + 1, end_ms=T0 + 3)
 ORIGINAL = {0: "a", 1: "b", 2: "c", 3: "d"}
 CORRECTED = {0: "a", 3: "d", 4: "fixed"}
 both_kinds = pytest.mark.parametrize("configs", [{}, STREAM], ids=["plain", "stream"])
+streams_first = pytest.mark.parametrize("configs", sampled([STREAM, {}], quick_count=1), ids=["stream", "plain"])
 
 
 async def delete(nodes, name, span=SPAN, keys=None):
@@ -88,13 +90,15 @@ async def test_earlier_generations_keep_the_range_and_later_ones_lack_it(tmp_pat
             assert await read(nodes, name) == expected
             assert list_deletions(nodes, name) == ([] if generation == 1 else [(SPAN, (4,))])
             if configs:
+                for topic in "t", name:
+                    await nodes.settle(nodes.node(1).topics.get(topic))
                 in_time_order = ORIGINAL if generation == 1 else await read(nodes, "t.__time")
                 assert await read(nodes, f"{name}.__time") == in_time_order
         assert not (await nodes.run_command(backup.command, "--verify")).return_value
         assert nodes.warnings == []
 
 
-@both_kinds
+@streams_first
 async def test_a_first_backup_after_the_deletion_of_a_key_restores_the_other_records(tmp_path, configs):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", *ORIGINAL.values(), configs=configs)
@@ -104,7 +108,7 @@ async def test_a_first_backup_after_the_deletion_of_a_key_restores_the_other_rec
         assert await read(nodes, "copy") == {0: "a", 2: "c", 3: "d"}
 
 
-@both_kinds
+@streams_first
 async def test_an_erased_key_leaves_all_generations_although_only_the_earlier_ones_show_it(tmp_path, configs):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", "a", ADA, "c", "d", configs=configs)
@@ -164,7 +168,7 @@ async def test_a_range_is_not_mistaken_for_keys_that_were_erased_before_the_clus
         assert await read(nodes, "old") == ORIGINAL
 
 
-@both_kinds
+@streams_first
 async def test_a_correction_after_the_cut_causes_a_later_cut(tmp_path, monkeypatch, configs):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", *ORIGINAL.values(), configs=configs)

@@ -46,7 +46,7 @@ def list_topics(storage):
     return [[topic.name for topic in one.topics] for one in generations]
 
 
-@pytest.mark.parametrize("is_bucket", [False, True])
+@pytest.mark.parametrize("is_bucket", [False, pytest.param(True, marks=pytest.mark.evidence)])
 async def test_a_forget_that_is_interrupted_at_any_step_damages_nothing_and_can_be_repeated(tmp_path, is_bucket):
     async with backup_nodes(tmp_path) as nodes:
         if is_bucket:

@@ -84,7 +84,7 @@ async def test_a_mistaken_deletion_is_undone_from_an_earlier_generation(tmp_path
         assert (verified.return_value, pack.name in verified.stdout) == (3, True)
 
 
-@pytest.mark.parametrize("is_bucket", [False, True])
+@pytest.mark.parametrize("is_bucket", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_generations_expire_with_their_files_but_never_the_previous_one(tmp_path, monkeypatch, is_bucket):
     async with backup_nodes(tmp_path) as nodes:
         if is_bucket:
@@ -115,7 +115,7 @@ async def test_generations_share_the_packs_of_unchanged_tables_and_of_erased_top
         assert await read(nodes, "copy") == {1: ADA}
 
 
-@pytest.mark.parametrize("configs", [{}, STREAM], ids=["plain", "stream"])
+@pytest.mark.parametrize("configs", [pytest.param({}, marks=pytest.mark.evidence), STREAM], ids=["plain", "stream"])
 async def test_an_erasure_that_found_nothing_reaches_every_generation(tmp_path, monkeypatch, configs):
     monkeypatch.setattr("sharding.backups.service.PAGE_ERASURES_MAX", 0)
     async with backup_nodes(tmp_path) as nodes:
@@ -147,7 +147,7 @@ async def test_an_erasure_that_found_nothing_reaches_every_generation(tmp_path, 
         assert await read(nodes, "again") == {0: "a", 3: "c", 4: ADA}
 
 
-@pytest.mark.parametrize("is_recreated", [False, True])
+@pytest.mark.parametrize("is_recreated", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_an_erasure_reaches_the_generations_of_a_deleted_topic(tmp_path, is_recreated):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", "a")
@@ -234,7 +234,11 @@ async def test_a_new_cluster_gets_the_ledger_and_a_warning_even_if_a_pack_missed
         assert not find_erased(nodes)
 
 
-@pytest.mark.parametrize("configs", [STREAM, {"cleanup.policy": "compact"}], ids=["stream", "table"])
+@pytest.mark.parametrize(
+    "configs",
+    [STREAM, pytest.param({"cleanup.policy": "compact"}, marks=pytest.mark.evidence)],
+    ids=["stream", "table"],
+)
 async def test_erasures_from_before_the_cluster_had_ledgers_are_inferred(tmp_path, monkeypatch, configs):
     fetch_ledgers = save.fetch_ledgers
     monkeypatch.setattr(save, "fetch_ledgers", lambda *arguments: fetch_ledgers(*arguments)._replace(entries={}))

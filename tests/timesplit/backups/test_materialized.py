@@ -63,7 +63,7 @@ async def roll_back(nodes, names, **options):
     return {one.name: " ".join(one.notes) for one in results}
 
 
-@pytest.mark.parametrize("generation", [1, 2])
+@pytest.mark.parametrize("generation", [pytest.param(1, marks=pytest.mark.evidence), 2])
 async def test_a_restored_materialized_view_is_blocked_and_then_continues_exactly(tmp_path, generation):
     async with cluster(tmp_path, SUMS) as (nodes, one):
         await one.write((200, 7), (1_100, 2))
@@ -112,7 +112,9 @@ async def test_a_restored_materialized_view_keeps_its_dialect_and_zone(tmp_path)
         assert await one.rows() == [(100, 9), (1_100, 12)]
 
 
-@pytest.mark.parametrize(("changed", "has_cuts"), [("", False), ("t", True), ("w", True)])
+@pytest.mark.parametrize(
+    ("changed", "has_cuts"), [("", False), pytest.param("t", True, marks=pytest.mark.evidence), ("w", True)]
+)
 async def test_a_chain_that_advances_during_a_backup_is_never_ahead_of_its_sources(
     tmp_path, monkeypatch, changed, has_cuts
 ):
@@ -161,7 +163,9 @@ async def test_a_chain_that_advances_during_a_backup_is_never_ahead_of_its_sourc
             assert (await one.position(name)).skipped_before_ms == TIMESTAMP_MS_MIN
 
 
-@pytest.mark.parametrize("names", ["t", "v", "tv"])
+@pytest.mark.parametrize(
+    "names", [pytest.param("t", marks=pytest.mark.evidence), pytest.param("v", marks=pytest.mark.evidence), "tv"]
+)
 async def test_offsets_from_another_pass_or_topic_are_replaced_with_a_warning(tmp_path, names):
     async with cluster(tmp_path) as (nodes, one):
         await nodes.backup()
@@ -179,7 +183,7 @@ async def test_offsets_from_another_pass_or_topic_are_replaced_with_a_warning(tm
         assert await one.list_problems() == [("missed", 1), ("skipped", 1)]
 
 
-@pytest.mark.parametrize("names", ["t", "tvwx"])
+@pytest.mark.parametrize("names", [pytest.param("t", marks=pytest.mark.evidence), "tvwx"])
 async def test_every_window_that_a_restore_has_left_incomplete_is_marked(tmp_path, names):
     queries = {"v": ROWS, "w": SUMS, "x": SUMS.replace("FROM t", "FROM v")}
     async with cluster(tmp_path) as (nodes, one):
@@ -240,7 +244,9 @@ async def test_a_window_that_had_partly_expired_is_skipped_after_a_restore(tmp_p
         assert (await one.rows(), await one.list_problems()) == ([(0, 1), (2_000, 3)], [("skipped", 1)])
 
 
-@pytest.mark.parametrize(("dropped", "is_saved_again"), [("", False), ("wv", False), ("wv", True)])
+@pytest.mark.parametrize(
+    ("dropped", "is_saved_again"), [pytest.param("", False, marks=pytest.mark.evidence), ("wv", False), ("wv", True)]
+)
 async def test_a_key_that_the_source_erased_later_is_not_restored(tmp_path, dropped, is_saved_again):
     async with cluster(tmp_path / "old") as (nodes, one), backup_nodes(tmp_path / "new", seed=1) as other:
         await one.define(CHAINED, "w")
@@ -257,7 +263,7 @@ async def test_a_key_that_the_source_erased_later_is_not_restored(tmp_path, drop
         assert [row.key for row in (await target.read_log("copy", 1))[0][2]] == [b"a"]
 
 
-@pytest.mark.parametrize("is_saved_again", [False, True])
+@pytest.mark.parametrize("is_saved_again", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_an_erased_binary_key_is_not_restored_from_a_dropped_pattern(tmp_path, is_saved_again):
     query = """SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY _key ORDER BY _ts MEASURES LAST(_ts) AS _ts, a.n AS n
         AFTER MATCH SKIP TO NEXT ROW PATTERN (a) WITHIN INTERVAL 1 second DEFINE a AS n > 1)"""

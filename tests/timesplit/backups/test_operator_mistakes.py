@@ -46,7 +46,7 @@ async def test_a_topic_with_erased_avro_keys_is_restored_under_its_own_name(tmp_
         assert [one.key for one in (await nodes.read_log("t", 1))[0][2]] == keys[1:]
 
 
-@pytest.mark.parametrize("names", [["t", "copy"], ["t", "between", "copy"]])
+@pytest.mark.parametrize("names", [pytest.param(["t", "copy"], marks=pytest.mark.evidence), ["t", "between", "copy"]])
 async def test_a_key_is_erased_from_a_topic_that_only_the_backup_has(tmp_path, names):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "t", ADA, "b")
@@ -120,7 +120,7 @@ async def test_mistyped_topics_and_locations_are_reported(tmp_path, monkeypatch)
         assert str(data) in (await nodes.run_command(backup.command)).stderr
 
 
-@pytest.mark.parametrize("is_missing", [False, True])
+@pytest.mark.parametrize("is_missing", [False, pytest.param(True, marks=pytest.mark.evidence)])
 async def test_a_topic_with_a_missing_or_truncated_pack_fails_alone(tmp_path, is_missing):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "bad", ADA, "a")

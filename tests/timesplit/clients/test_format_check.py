@@ -134,3 +134,33 @@ def test_commands_and_connections_name_the_format_of_a_real_old_node(tmp_path, c
         assert node.get_json("/api/v1/topics/t")["name"] == "t"
     finally:
         node.kill()
+
+
+@pytest.mark.evidence
+def test_commands_and_connections_work_against_a_node_of_the_last_release(tmp_path):
+    def run(*words):
+        result = CliRunner().invoke(
+            program, [*map(str, words), "--http", node.http], standalone_mode=False, catch_exceptions=False
+        )
+        assert not result.return_value, result.output
+        return result.stdout
+
+    node = NodeProcess(tmp_path / "data")
+    use_source(node, export_last_release())
+    (tmp_path / "a.jsonl").write_text('{"time": "2026-01-05T09:30:00Z", "k": "ada", "n": 1, "at": {"x": 2}}\n')
+    try:
+        node.start()
+        assert f"Data format {FORMAT_MIN}" in run("cluster")
+        run("load", "t", tmp_path / "a.jsonl", "--create", "--time", "time", "--key", "k")
+        with timesplit.connect(node.http) as database, database.writer("t", key="k") as writer:
+            writer.write({"k": "bob", "n": 2})
+        run("insert", "t", '{"n": 3}')
+        for words in "cluster disk", "top --once", "topics describe t", "topics propose t", "watermark t", "events t":
+            assert run(*words.split())
+        run("erase", "t", "--key", "ada", "--no-wait")
+        run("backup", tmp_path / "backup")
+        run("restore", tmp_path / "backup", "t", "--as", "restored")
+        run("topics", "copy", "restored", "copied")
+        assert json.loads(run("query", "SELECT list(n ORDER BY n) AS n FROM copied", "--json")) == {"n": [2, 3]}
+    finally:
+        node.kill()

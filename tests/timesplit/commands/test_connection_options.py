@@ -37,7 +37,8 @@ def test_warnings_and_errors_repeat_the_connection_options_but_no_password(argum
 
 
 def test_the_advice_on_late_events_repeats_the_address(monkeypatch):
-    found = {"watermark": None, "ahead": None, "held_by": None, "reason": "No events.", "advice": MESSAGE.format("")}
+    found = dict.fromkeys(("watermark", "ahead", "held_by", "transaction", "aborted", "recovery", "source"))
+    found |= {"is_leased": False, "reason": "No events.", "advice": MESSAGE.format("")}
     monkeypatch.setattr(NodeClient, "request_object", lambda *_: found)
     result = CliRunner().invoke(watermark.command, ["t", "--http", "127.0.0.1:1"], catch_exceptions=False)
     assert MESSAGE.format(" --http 127.0.0.1:1") in result.stderr

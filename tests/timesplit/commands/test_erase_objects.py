@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.timesplit.commands.test_erase_warnings import FINISHED_ERASURE
 from timesplit.commands import erase
 
 
@@ -17,12 +18,8 @@ from timesplit.commands import erase
 )
 def test_the_exit_code_follows_the_objects_that_the_finished_erasure_reports(monkeypatch, capsys, fields, code, fact):
     def respond(_client, method, _path, **_):
-        erasure = {
-            "id": "a",
-            "ids": ["a"],
-            "is_over": False,
-            "nodes": [{"node_id": 1, "found": 0, "is_live": True, "left": []}],
-        }
+        node = {"node_id": 1, "found": 0, "is_live": True, "left": []}
+        erasure = FINISHED_ERASURE | {"is_over": False, "nodes": [node]}
         return erasure if method == "POST" else {"erasures": [{**erasure, "is_over": True, **fields}]}
 
     monkeypatch.setattr(erase.RetryingClient, "request_object", respond)

@@ -1,8 +1,8 @@
 """`timesplit export iceberg`: the manual's example, the exported rows, and error messages."""
 
 import asyncio
-import os
 import re
+import shlex
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -48,8 +48,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 @pytest.mark.system
 def test_the_example_in_the_manual_runs_as_documented(served: NodeProcess) -> None:
     (lines,), (program,), (shown,) = (find_code_blocks(SECTION, language) for language in ("bash", "python", "text"))
-    script = re.sub(r"^timesplit ", f"{sys.executable} -m timesplit ", lines, flags=re.MULTILINE)
-    environment = {**served.environment, "TIMESPLIT_HTTP": served.http, "PYTHONPATH": os.pathsep.join(sys.path)}
+    environment = {**served.environment, "TIMESPLIT_HTTP": served.http}
     folder = served.data.parent
 
     def run(*command: str) -> str:
@@ -59,7 +58,8 @@ def test_the_example_in_the_manual_runs_as_documented(served: NodeProcess) -> No
         assert done.returncode == 0, done.stderr[-4000:]
         return done.stdout
 
-    found = run("bash", "-ec", script).splitlines()[-2:]
+    outputs = [run(sys.executable, "-m", *shlex.split(line, comments=True)) for line in lines.splitlines()]
+    found = outputs[-1].splitlines()[-2:]
     assert [line.split()[:5] for line in found] == [line.split()[:5] for line in shown.splitlines()]
     metadata = found[1].split()[5]
     assert re.fullmatch(re.escape(shown.split()[-1]).replace("…", ".+"), metadata)

@@ -154,15 +154,22 @@ def test_time_options_are_part_of_the_identity_of_a_load_only_if_given(timesplit
     assert identities[1]["time_format"] == "%y/%m/%d"
 
 
-@pytest.mark.system
-def test_columns_beyond_the_attribute_limit_are_left_out_of_the_schema() -> None:
-    names = [f"c{number}" for number in range(300)]
-    content = "\n".join([",".join(["time", *names]), ",".join(["2026-01-05", *["1"] * 300])])
-    schema, others = propose_schema([read_file(content.encode())])
-    assert ([*schema], others) == (names[:256], names[256:])
+def test_columns_beyond_the_attribute_limit_are_left_out_of_the_schema(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gateway.files.schema_proposal.ATTRIBUTE_COUNT_MAX", 3)
+    schema, others = propose_schema([read_file(b"time,a,b,c,d,e\n2026-01-05,1,1,1,1,1")])
+    assert ([*schema], others) == (["a", "b", "c"], ["d", "e"])
 
 
-@pytest.mark.parametrize("form", ["jsonl", "json", "csv", "arrow", "parquet"])
+@pytest.mark.parametrize(
+    "form",
+    [
+        "jsonl",
+        pytest.param("json", marks=pytest.mark.evidence),
+        "csv",
+        pytest.param("arrow", marks=pytest.mark.evidence),
+        "parquet",
+    ],
+)
 def test_the_output_of_events_loads_back_unchanged(
     node: NodeProcess, timesplit: Run, tmp_path: Path, form: str
 ) -> None:
@@ -186,7 +193,9 @@ def test_the_output_of_events_loads_back_unchanged(
     assert events(node, f"to-{form}", *names) == events(node, f"from-{form}", *names)
 
 
-@pytest.mark.parametrize("schema", [{"n": "long"}, None], ids=["stream", "plain"])
+@pytest.mark.parametrize(
+    "schema", [{"n": "long"}, pytest.param(None, marks=pytest.mark.evidence)], ids=["stream", "plain"]
+)
 def test_the_output_of_select_star_loads_back_unchanged(node, timesplit, tmp_path, schema):
     records = [
         Record(0, T0 + 9, b"\xff\x00", b"\x00\xfe", [("h", b"\xff"), ("none", None), ("h", b"")]),
@@ -277,7 +286,14 @@ def post_csv(node, path, body):
     ("name", "configs", "bad_row", "setting", "title"),
     [
         ("future", {}, (YEAR_2206, "k", 3), "message.timestamp.after.max.ms", "INVALID_TIMESTAMP"),
-        ("past", {"message_timestamp_before_max_ms": 10**12}, (10**11, "k", 3), "before.max.ms", "INVALID_TIMESTAMP"),
+        pytest.param(
+            "past",
+            {"message_timestamp_before_max_ms": 10**12},
+            (10**11, "k", 3),
+            "before.max.ms",
+            "INVALID_TIMESTAMP",
+            marks=pytest.mark.evidence,
+        ),
         ("keyless", {"cleanup_policy": "compact", "view_enabled": False}, (T0, "", 3), "compacted", "INVALID_RECORD"),
         (
             "large",
@@ -320,7 +336,11 @@ def count_late(node, topic, watermark_ms):
     return sum(row["_late"] for row in events(node, topic, "_late"))
 
 
-@pytest.mark.parametrize("configs", [{}, {"late_policy": "reject"}, {"event_time_path": "n"}], ids="".join)
+@pytest.mark.parametrize(
+    "configs",
+    [pytest.param({}, marks=pytest.mark.evidence), {"late_policy": "reject"}, {"event_time_path": "n"}],
+    ids="".join,
+)
 def test_a_file_for_each_symbol_is_on_time(node, timesplit, tmp_path, monkeypatch, configs):
     create(node, name := "-".join(["symbols", *configs]), partitions=2, tick_ms=10, idle_ms=10, **configs)
     times = range(T0, T0 + 600_000, 60_000)
@@ -424,7 +444,7 @@ def half_loaded(node, timesplit, tmp_path, monkeypatch, request):
     return name
 
 
-@pytest.mark.parametrize("correction", ["edited", "renamed", "reversed"])
+@pytest.mark.parametrize("correction", [pytest.param("edited", marks=pytest.mark.evidence), "renamed", "reversed"])
 def test_a_second_attempt_with_corrected_files_stores_no_row_twice(node, timesplit, tmp_path, half_loaded, correction):
     rest = [*ROWS[10:], (T0 + 20, "k0", 20)]
     match correction:

@@ -10,7 +10,7 @@ from timesplit.copies.settings import CopyOptions
 from .test_topic_copy import copy
 
 
-@pytest.mark.parametrize("configs", [{}, STREAM], ids=["plain", "stream"])
+@pytest.mark.parametrize("configs", [pytest.param({}, marks=pytest.mark.evidence), STREAM], ids=["plain", "stream"])
 async def test_a_copy_has_the_corrected_records(tmp_path, configs):
     async with backup_nodes(tmp_path) as nodes:
         await create(nodes, "old", *ORIGINAL.values(), configs=configs)

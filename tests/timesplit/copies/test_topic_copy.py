@@ -143,7 +143,7 @@ async def test_the_watermark_follows_the_copy_and_makes_nothing_late(tmp_path, s
         assert (await nodes.http("GET", "/topics/new"))["configs"] == {**own, **BY_TS.configs}
 
 
-@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("is_stored", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_an_interrupted_copy_continues_although_both_topics_have_changed(tmp_path, is_stored):
     finish, calls = PartitionProducer.finish, []
 

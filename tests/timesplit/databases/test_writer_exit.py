@@ -9,9 +9,10 @@ import pytest
 
 import timesplit
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import sampled
 from tests.timesplit.databases.test_writer import SCHEMA, read_numbers
 
-pytestmark = [pytest.mark.real_exec, pytest.mark.clients]
+pytestmark = pytest.mark.clients
 
 PREAMBLE = """
 import atexit, sys, threading, timesplit
@@ -156,15 +157,15 @@ database._node.insert_idempotently = freeze
 """
 INTERRUPTED_PROGRAMS = {
     "in-block": "with database, database.writer(topic) as writer: write(writer); writer.flush()",
-    "in-close": "with database, database.writer(topic) as writer: write(writer)",
-    "no-block": "writer = database.writer(topic); write(writer); writer.flush()",
     "in-exit": "writer = database.writer(topic); write(writer)",
     "in-asyncio": "asyncio.run(main())",
+    "in-close": "with database, database.writer(topic) as writer: write(writer)",
+    "no-block": "writer = database.writer(topic); write(writer); writer.flush()",
     "in-trio": "trio.run(main)",
 }
 
 
-@pytest.mark.parametrize("name", INTERRUPTED_PROGRAMS)
+@pytest.mark.parametrize("name", sampled(INTERRUPTED_PROGRAMS, quick_count=3))
 def test_a_second_ctrl_c_ends_a_program_whose_node_is_frozen_and_the_missing_rows_are_reported(node, name):
     command = [sys.executable, "-c", FROZEN_PREAMBLE + INTERRUPTED_PROGRAMS[name], node.http, name]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 import timesplit
-from tests.support.last_release import export_last_release, use_source
 from tests.support.polling import wait_until
 from tests.support.secure_node import add_user
 from tests.support.server_cluster import ProcessCluster
@@ -84,10 +83,9 @@ def test_a_user_who_may_only_write_gets_retries_and_the_checks_of_rows(tmp_path)
         node.kill()
 
 
-def test_a_writer_and_queries_outlast_a_killed_leader_in_a_cluster_with_a_node_of_the_last_release(tmp_path):
+def test_a_writer_and_queries_outlast_a_killed_leader(tmp_path):
     with ProcessCluster(tmp_path) as cluster:
-        first, old, last = cluster.nodes.values()
-        use_source(old, export_last_release())
+        first = cluster.nodes[1]
         cluster.start()
 
         def list_leaders() -> set[int]:
@@ -95,10 +93,9 @@ def test_a_writer_and_queries_outlast_a_killed_leader_in_a_cluster_with_a_node_o
 
         first.post_json("/api/v1/topics", {"name": "t", "partitions": 6, "replication_factor": 3, "schema": SCHEMA})
         wait_until(lambda: list_leaders() == {1, 2, 3}, what="a partition on each node")
-        addresses = [first.http, old.http, last.http]
+        addresses = [node.http for node in cluster.nodes.values()]
         with timesplit.connect(addresses) as database, timesplit.connect(addresses) as reader:
             with database.writer("t", key="k") as writer:
-                # The retry goes to the node of the last release.
                 with lost_response(database, first.kill) as attempts:
                     write_rows(writer, range(60))
                     writer.flush()

@@ -9,6 +9,7 @@ import pytest
 from store.records.batches import locate_records, split_batches
 from tests.support.fake_kafka import FakeKafka
 from tests.support.fetch_proxy import FetchProxy
+from tests.support.tiers import sampled
 from timesplit.mirrors.skipped_offsets import SkippedOffsets
 from timesplit.mirrors.source import Fetched, Source, load_servers
 
@@ -139,7 +140,7 @@ def test_a_missing_watermark_is_no_open_transaction(kafka: FakeKafka, source: So
     assert (fetched.offsets, fetched.open_transaction) == (range(0), None)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", sampled(range(3), quick_count=1))
 def test_exactly_the_committed_records_arrive_through_streaks_of_empty_responses(kafka: FakeKafka, seed: int) -> None:
     rng, keys = random.Random(seed), [("t", index) for index in range(4)]
     kafka.create("t", len(keys), COMPACTED)

@@ -66,7 +66,7 @@ def find_option(text, name):
     return shlex.split(re.search(f"`({name} .+?)`", text)[1])
 
 
-@pytest.mark.parametrize("offset_fetch_version", [7, 9])
+@pytest.mark.parametrize("offset_fetch_version", [pytest.param(7, marks=pytest.mark.evidence), 9])
 async def test_a_copied_offset_follows_kafka_in_both_directions(tmp_path, offset_fetch_version):
     async with clusters(tmp_path, "t") as (pair, kafka):
         kafka.versions[OFFSET_FETCH.key] = offset_fetch_version

@@ -327,7 +327,7 @@ async def test_a_topic_that_was_never_mirrored_is_not_promoted(tmp_path):
         assert await pair.once() == await pair.mirror("promote") == {}
 
 
-@pytest.mark.parametrize("is_open", [False, True])
+@pytest.mark.parametrize("is_open", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_the_watermark_follows_a_backlog_and_makes_no_event_late(tmp_path, is_open):
     mark, floors_ms = MirrorTarget.load, set()
 
@@ -449,7 +449,7 @@ async def test_the_command_shows_lag_and_ends_cleanly_on_sigterm(tmp_path):
         assert process.returncode == 0
 
 
-@pytest.mark.parametrize("flags", [(), ("--force",)])
+@pytest.mark.parametrize("flags", [pytest.param((), marks=pytest.mark.evidence), ("--force",)])
 async def test_reports_count_earlier_copies_and_the_list_omits_copied_settings(tmp_path, flags):
     async with clusters(tmp_path, "t") as (pair, _):
         pair.kafka.topics["t"].logs[0].start = 3

@@ -50,7 +50,7 @@ async def run_mirror(node, in_kafka, resolution, *, is_active):
     return decision
 
 
-@pytest.mark.parametrize("seed", sampled(range(20), quick_count=8))
+@pytest.mark.parametrize("seed", sampled(range(20), quick_count=4))
 async def test_every_history_of_resets_deletions_expiries_and_crashes_ends_as_in_the_model(seed):
     generator, model, node, in_kafka = random.Random(seed), Model(), CoordinatorNode(), 50
     for number in range(120):

@@ -118,14 +118,14 @@ async def test_a_timeout_a_failed_promotion_and_another_source_cluster_are_no_pr
         assert await read_problems(pair) == {}
 
 
-async def test_the_command_works_with_a_node_that_has_no_endpoint_for_problems(tmp_path):
+async def test_the_command_warns_and_continues_if_the_node_rejects_a_report(tmp_path):
     make_path = target.make_path
     async with clusters(tmp_path, "t") as (pair, kafka):
         await pair.once()
         kafka.delete("t")
         with patch.object(target, "make_path", lambda *parts: make_path(*parts).replace("problem", "unknown")):
             assert [*await pair.once()] == ["t"]
-        assert ("not be warned" in pair.result.stderr, await read_problems(pair)) == (False, {})
+        assert ("not be warned" in pair.result.stderr, await read_problems(pair)) == (True, {})
 
 
 def test_a_long_problem_keeps_its_cause_and_its_remedy():

@@ -15,6 +15,7 @@ from store.encoding.compression import Compression
 from store.records.batches import locate_records, split_batches
 from tests.support.fake_kafka import FakeKafka
 from tests.support.polling import wait_until
+from tests.support.tiers import sampled
 from timesplit.clients import kafka as client
 from timesplit.clients.connection import OFFSET_FETCH
 from timesplit.errors import SettingsError
@@ -53,7 +54,7 @@ def write_history(kafka: FakeKafka, partition: int, rng: random.Random) -> None:
     kafka.delete_records("t", partition, rng.randrange(10))
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", sampled(range(6), quick_count=2))
 def test_fetches_of_any_size_return_exactly_the_committed_records(
     kafka: FakeKafka, source: Source, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

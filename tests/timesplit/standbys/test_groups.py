@@ -58,7 +58,7 @@ async def test_waiting_offsets_do_not_reach_a_new_topic_of_the_same_name(tmp_pat
         assert not (await pair.describe()).is_exact
 
 
-@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize("protocol", [pytest.param("classic", marks=pytest.mark.evidence), "consumer"])
 async def test_a_consumer_that_stays_on_the_former_primary_is_reported(tmp_path, protocol):
     async with standby_pair(tmp_path) as pair:
         a, b = pair.a, pair.b

@@ -22,7 +22,7 @@ async def expire(pair, name):
     pair.b.skipped_ms = pair.a.skipped_ms
 
 
-@pytest.mark.parametrize("copied_count", [0, 2])
+@pytest.mark.parametrize("copied_count", [pytest.param(0, marks=pytest.mark.evidence), 2])
 async def test_expired_records_are_reported_in_full_and_skipped_at_once_on_request(tmp_path, copied_count):
     async with history_pair(tmp_path) as pair:
         await create(pair.a, "t")

@@ -27,7 +27,7 @@ async def run(nodes, command, *words):
     return result.output
 
 
-@pytest.mark.parametrize("is_promoted", [False, True])
+@pytest.mark.parametrize("is_promoted", [False, pytest.param(True, marks=pytest.mark.evidence)])
 async def test_a_backup_of_a_standby_restores_as_ordinary_topics(tmp_path, is_promoted):
     async with standby_pair(tmp_path) as pair, serve_views(pair.a.node(1), tmp_path / "a", REAL_TIME) as views:
         a, b, names = pair.a, pair.b, ["t", "v"]

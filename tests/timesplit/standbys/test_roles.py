@@ -57,16 +57,16 @@ async def test_a_rejoin_lists_the_lost_records_and_deletes_them_only_on_request(
         await pair.check_equal()
 
 
-@pytest.mark.parametrize("words", [["run", "--once"], ["run", "--once", "--rejoin"], ["switch"]])
 @pytest.mark.parametrize("is_following", [False, True])
-async def test_swapped_addresses_change_nothing(tmp_path, words, is_following):
+async def test_swapped_addresses_change_nothing(tmp_path, is_following):
     async with standby_pair(tmp_path) as pair:
         await create(pair.a, "t")
         if is_following:
             await pair.check_equal()
-        # Before the first copy, `switch` cannot know which of two primaries is meant to be the standby.
-        step = "standby run" if words == ["switch"] and not is_following else "order of the addresses"
-        with pytest.raises(TimesplitError, match=step):
-            await pair.run_command(*words, get_url(pair.b), http=pair.a)
-        assert not pair.a.node(1).standbys.role.is_standby
-        await pair.a.produce("t", 0, make_rows(1))
+        for words in ["run", "--once"], ["run", "--once", "--rejoin"], ["switch"]:
+            # Before the first copy, `switch` cannot know which of two primaries is meant to be the standby.
+            step = "standby run" if words == ["switch"] and not is_following else "order of the addresses"
+            with pytest.raises(TimesplitError, match=step):
+                await pair.run_command(*words, get_url(pair.b), http=pair.a)
+            assert not pair.a.node(1).standbys.role.is_standby
+            await pair.a.produce("t", 0, make_rows(1))

@@ -35,7 +35,7 @@ async def list_commits(nodes, group):
     return sorted(map(tuple, await nodes.kafka(lambda kafka: kafka.fetch_commits(group))))
 
 
-@pytest.mark.parametrize("sizes", [(1, 1), (3, 3)], ids=["nodes", "clusters"])
+@pytest.mark.parametrize("sizes", [pytest.param((1, 1), marks=pytest.mark.evidence), (3, 3)], ids=["nodes", "clusters"])
 async def test_topics_views_and_offsets_follow(tmp_path, sizes):
     async with standby_pair(tmp_path, sizes) as pair:
         a, b = pair.a, pair.b
@@ -60,7 +60,7 @@ async def test_topics_views_and_offsets_follow(tmp_path, sizes):
         assert (await pair.describe()).is_exact
 
 
-@pytest.mark.parametrize("is_copied_first", [False, True])
+@pytest.mark.parametrize("is_copied_first", [pytest.param(False, marks=pytest.mark.evidence), True])
 async def test_hidden_events_keep_their_offsets_in_views(tmp_path, is_copied_first):
     async with standby_pair(tmp_path) as pair:
         a = pair.a

@@ -107,7 +107,7 @@ async def test_a_cancellation_and_a_switch_never_both_open_a_cluster(tmp_path):
         assert (get_role(pair.a).is_standby, get_role(pair.b).is_standby) == (True, False)
 
 
-@pytest.mark.parametrize("ending", ["commit", "abort", "new producer"])
+@pytest.mark.parametrize("ending", ["commit", pytest.param("abort", marks=pytest.mark.evidence), "new producer"])
 async def test_a_switch_names_an_open_transaction_and_waits_for_it(tmp_path, ending):
     async with standby_pair(tmp_path) as pair:
         a = pair.a
