@@ -9,6 +9,7 @@ from typing import Final
 
 from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
+from sharding.api.turns import VIEWS
 from store.errors import InvalidQueryError
 from store.model.events import TimeRange
 
@@ -36,7 +37,9 @@ async def find_wrong_meaning(node: NodeApi, sql: SqlService, definition: ViewDef
     cause = sql.view_faults.get(key)
     if cause is None:
         change_count = node.topics.change_count
-        cause = await _find_cause(sql, definition)
+        # Every step needs the result, so the check must not wait for the turns of users.
+        with sql.admission.open(VIEWS):
+            cause = await _find_cause(sql, definition)
         # The result is for the pinned types, which a change of a schema may have replaced for a while.
         if node.topics.change_count == change_count:
             sql.view_faults.put(key, cause, len(definition.text) + len(definition.query.template) + len(pins))

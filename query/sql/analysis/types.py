@@ -155,6 +155,13 @@ class TypeFinder:
     def find_kind(self, value: Value) -> Kind:
         return self.find(value).kind
 
+    def is_json_column(self, column: Column) -> bool:
+        """Return whether a column of a table is a JSON attribute, field or measure."""
+        if column.stored is None:
+            return False
+        is_measure = (column.table, fold_name(column.stored.name)) in self._json_measures
+        return is_measure or column.stored.kind is AttributeType.JSON
+
     def may_be_record_bytes(self, value: Json) -> bool:
         """Return whether an expression may be a BLOB that is computed from a key, a value or a header."""
         return self.find_kind(value) in {Kind.BLOB, Kind.UNKNOWN} and self._reads_record_bytes(value)
@@ -172,15 +179,13 @@ class TypeFinder:
     def _find_column(self, column: Column) -> SqlType:
         if column.stored is not None:
             kind = column.stored.kind
+            if self.is_json_column(column):
+                return SqlType(Kind.TEXT, json_columns=(column,))
             if kind is None:
                 return _RECORD_TYPES.get(column.stored.stored, _OTHER)
-            if kind is AttributeType.JSON:
-                return SqlType(Kind.TEXT, json_columns=(column,))
             return _TEXT if kind.is_text else _NUMBERS.get(kind, _OTHER)
         if column.inputs:
             return _unite([self.find(origin) for origin in column.list_origins()])
-        if (column.table, fold_name(column.name)) in self._json_measures:
-            return SqlType(Kind.TEXT, json_columns=(column,))
         if column.expression is None:
             return _RECORD_TYPES.get(fold_name(column.name), _UNKNOWN) if column.table else _UNKNOWN
         computed = self.find(column.expression)

@@ -1,7 +1,5 @@
 """Rejects subscripts, `len` and `IN` on JSON columns, which DuckDB would apply to their characters. Pure."""
 
-from collections.abc import Collection
-
 from store.errors import InvalidQueryError
 from store.model.schema import AttributeType
 
@@ -42,7 +40,7 @@ def check_subscripts(draft: Draft) -> bool:
         # For DuckDB's type JSON, as after `->`, only a plain subscript reads an element.
         if found.is_json and expression.get("type") != "ARRAY_EXTRACT":
             for column in _list_inputs(operand, draft.binding):
-                if _is_json(column, measures):
+                if types.is_json_column(column):
                     raise _make_value_error(column)
     return False
 
@@ -67,21 +65,16 @@ def _list_inputs(operand: Value, binding: Binding) -> list[Column]:
     return [column for expression in expressions for column in binding.list_inputs(expression)]
 
 
-def _is_json(column: Column, measures: Collection[tuple[str, str]]) -> bool:
-    if column.stored is None:
-        return (column.table, fold_name(column.name)) in measures
-    return column.stored.kind is AttributeType.JSON
-
-
 def _make_error(column: Column, draft: Draft) -> InvalidQueryError:
-    if column.stored is None:
+    if column.stored is None or column.stored.kind is None:  # A measure has no fields of its own.
         return _make_value_error(column)
     name = column.stored.name
     topic = draft.statement.tables[column.table]
     return InvalidQueryError(
         f"The column {name} of topic {topic!r} is JSON text, so a subscript, IN or len() would apply to its characters."
         f" For a member, write {name}.member, and for an element {quote_name(f'{name}[0]')}. For a list, write"
-        f" {quote_name(name)}::JSON::VARCHAR[], and for the text {quote_name(name)}::VARCHAR."
+        f" {quote_name(name)}::JSON::VARCHAR[], and for the text {quote_name(name)}::VARCHAR. After IN, a list has"
+        " no parentheses."
     )
 
 
