@@ -20,6 +20,11 @@ SEEDS = range(20)
 STREAM_SEED = 5  # Only this seed has streams, because they are the most expensive part.
 # The options of these seeds cover joins, moves, upgrades, recreated topics, packs, transactions and streams.
 QUICK_SEEDS = {"seeded": (0, 1, 2, 4, STREAM_SEED), "trio": (1,)}
+# These seeds draw the highest load, which would make them several times as expensive as the others.
+LIGHTER_LOADS = {
+    4: {"producers": 1, "transactors": 1, "produce_s": 0.1},
+    STREAM_SEED: {"committers": 0, "partitions": 2, "produce_s": 0.1},
+}
 HISTORIES = [
     pytest.param(seed, engine, marks=() if seed in QUICK_SEEDS[engine] else pytest.mark.evidence)
     for seed in SEEDS
@@ -35,7 +40,7 @@ PRINT_DIGESTS = (
 def test_a_history_is_clean(seed: int, engine: str, monkeypatch) -> None:
     """Faults may prevent all progress. The search then continues with the same options."""
     counts = count_short_paths(monkeypatch)
-    options = draw_options(seed, seconds=2.0, has_streams=seed == STREAM_SEED)
+    options = draw_options(seed, seconds=2.0, has_streams=seed == STREAM_SEED, **LIGHTER_LOADS.get(seed, {}))
     expected = ["records acknowledged", "merges"] if options.has_streams else ["records acknowledged"]
     outcome = search_for_events(simulate, expected, seed, engine=engine, **asdict(options))
     assert outcome.seed < seed + 8, "most histories make no progress"

@@ -1,6 +1,7 @@
 """The whole-node simulator finds planted bugs. One runs here, and all of them in `test_mutants_at_length.py`."""
 
-from tests.simulation.cores.mutants import MUTANTS as CORE_MUTANTS
+from tests.simulation.__main__ import KINDS
+from tests.simulation.cores.pysyncobj_mutants import MUTANTS as CORE_MUTANTS
 from tests.simulation.mutants import MUTANTS, search_for_bug
 
 REQUIRED_BUGS = {
@@ -32,9 +33,22 @@ REQUIRED_BUGS = {
 
 
 def test_a_planted_bug_is_found() -> None:
-    (mutant,) = (one for one in MUTANTS if one.name == "markers sent before decision commits")
+    (mutant,) = (one for one in MUTANTS if one.name == "acknowledged before it is durable")
     assert search_for_bug(mutant) is not None
 
 
 def test_every_required_bug_has_a_mutant() -> None:
     assert {*REQUIRED_BUGS.values()} <= {one.name for one in (*MUTANTS, *CORE_MUTANTS)}
+
+
+def test_every_planted_bug_patches_code_that_exists() -> None:
+    plants = {mutant.name: mutant.plant for kind in KINDS.values() for mutant in kind.mutants}
+    plants |= {mutant.name: mutant.planted for mutant in CORE_MUTANTS}
+    outdated = {}
+    for name, plant in plants.items():
+        try:
+            with plant():
+                pass
+        except (AttributeError, ImportError) as error:
+            outdated[name] = error
+    assert outdated == {}

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.simulation.cores.engines import ENGINES, NATIVE, Engine
+from tests.simulation.cores.engines import ENGINES, Engine
 from tests.simulation.cores.faults import FAULTS, THEMES
 from tests.simulation.cores.world import World
 from tests.support.tiers import sampled
@@ -14,29 +14,29 @@ from tests.support.tiers import sampled
 OTHERS = {name: engine for name, engine in ENGINES.items() if name != "native"}
 
 
-@pytest.mark.parametrize("block", sampled(range(8), quick_count=1))
+@pytest.mark.parametrize("block", sampled(range(16), quick_count=1))
 def test_histories_with_random_faults_are_clean(block: int) -> None:
-    for seed in range(block * 40, block * 40 + 40):
+    for seed in range(block * 20, block * 20 + 20):
         World(seed).run()
 
 
 @pytest.mark.parametrize("theme", sorted(THEMES))
-@pytest.mark.parametrize("seeds", sampled([range(15), range(15, 40)], quick_count=1), ids=str)
+@pytest.mark.parametrize("seeds", sampled([range(5), range(5, 40)], quick_count=1), ids=str)
 def test_histories_of_each_fault_theme_are_clean(theme: str, seeds: range) -> None:
     for seed in seeds:
         World(seed, theme).run()
 
 
 @pytest.mark.parametrize("engine", OTHERS.values(), ids=OTHERS)
-@pytest.mark.parametrize("block", sampled(range(8), quick_count=1))
-def test_histories_are_clean_with_pysyncobj(block: int, engine: Engine) -> None:
-    counts = [World(seed, None, engine).run().counts for seed in range(block * 20, block * 20 + 20)]
-    assert sum(count["acknowledged"] for count in counts) > 500, "too few entries were acknowledged"
+@pytest.mark.parametrize("seeds", sampled([range(8), range(8, 160)], quick_count=1), ids=str)
+def test_histories_are_clean_with_pysyncobj(seeds: range, engine: Engine) -> None:
+    counts = [World(seed, None, engine).run().counts for seed in seeds]
+    assert sum(count["acknowledged"] for count in counts) > 25 * len(seeds), "too few entries were acknowledged"
 
 
 @pytest.mark.parametrize("engine", OTHERS.values(), ids=OTHERS)
 @pytest.mark.parametrize("theme", sorted(THEMES))
-@pytest.mark.parametrize("seeds", sampled([range(3), range(3, 15)], quick_count=1), ids=str)
+@pytest.mark.parametrize("seeds", sampled([range(1), range(1, 15)], quick_count=1), ids=str)
 def test_histories_of_each_fault_theme_are_clean_with_pysyncobj(theme: str, engine: Engine, seeds: range) -> None:
     for seed in seeds:
         World(seed, theme, engine).run()
@@ -52,17 +52,18 @@ def test_every_fault_and_recovery_path_is_exercised() -> None:
 
 
 @pytest.mark.parametrize("engine", ENGINES.values(), ids=ENGINES)
-def test_a_seed_always_gives_the_same_history(engine: Engine) -> None:
-    seeds = range(20 if engine is NATIVE else 8)
+@pytest.mark.parametrize("seeds", sampled([range(3), range(3, 20)], quick_count=1), ids=str)
+def test_a_seed_always_gives_the_same_history(engine: Engine, seeds: range) -> None:
     traces = [World(seed, None, engine).run().trace for seed in seeds]
     assert traces == [World(seed, None, engine).run().trace for seed in seeds]
     assert len(set(traces)) == len(seeds)
 
 
-def test_a_history_does_not_depend_on_the_hashing_of_strings() -> None:
+@pytest.mark.parametrize("seed_count", sampled([3, 12], quick_count=1))
+def test_a_history_does_not_depend_on_the_hashing_of_strings(seed_count: int) -> None:
     program = (
         "from tests.simulation.cores.world import World; from tests.simulation.cores.engines import NATIVE, mixed; "
-        "print([World(seed, None, engine).run().trace for engine in (NATIVE, mixed) for seed in range(12)])"
+        f"print([World(seed, None, engine).run().trace for engine in (NATIVE, mixed) for seed in range({seed_count})])"
     )
     outputs = {
         subprocess.run(

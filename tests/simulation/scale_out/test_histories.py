@@ -22,6 +22,11 @@ def test_every_node_answers_while_one_joins():
 
 
 @pytest.mark.evidence
+def test_every_node_answers_during_a_rolling_upgrade():
+    search_for_events(simulate_scale_out, ["upgrades"], **SHORT_PLAN | {"nodes": 3, "changes": ("upgrade",)})
+
+
+@pytest.mark.evidence
 # In 34, a node is unregistered during peer discovery. In 61, a shard changes its leader during an erasure of runs.
 @pytest.mark.parametrize("seed", [*range(6), 34, 61])
 def test_a_random_history_is_clean(seed):
