@@ -10,8 +10,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from uuid import UUID
 
-from raft.configuration import Peer
+from raft.configuration import Configuration, Peer
 from raft.errors import NotLeaderError as RaftNotLeaderError
+from raft.formats import CURRENT_RELEASE
 from raft.interfaces import Buffer, Index, LogPosition, NodeId, Role, RoleChange, Term
 from sharding.api.topics import Topic
 from sharding.cluster.catalog import Catalog, ShardRecord, TopicRecord
@@ -52,6 +53,12 @@ class Member(MemoryGroup):
         self.is_cut_off = False
         self.barrier_count = 0
         self._progress = asyncio.Event()
+
+    @property
+    def configuration(self) -> Configuration:
+        return Configuration(
+            voters=tuple(Peer(NodeId(node_id), f"disk{node_id}") for node_id in sorted(self.group.members))
+        )
 
     def release(self, count: int | None = None) -> None:
         if self.role is Role.LEADER and not self.is_cut_off and self.group.leader == self.node_id:
@@ -173,6 +180,7 @@ class MemoryNode:
         self.node_id = node_id
         self.folder = folder
         self.catalog = Catalog()
+        self.catalog.upgrade_format(CURRENT_RELEASE.highest)
         self.topics = TopicCache(self.catalog)
         self.shards: dict[int, Shard] = {}
         self.peers = MemoryPeers(cluster, node_id)
