@@ -17,6 +17,7 @@ from tests.query.materialized.steps.test_lookups import NAMES, ZONES, forbid_rea
 from tests.query.sql.sources.test_latest_corrections import find_warning
 from tests.sharding.erasure.test_deletions import plan
 from tests.support.spread_cluster import spread_cluster
+from tests.support.tiers import sampled
 from tests.support.view_node import START_MS, serve_views, view_node
 
 pytestmark = pytest.mark.virtual_time
@@ -97,7 +98,9 @@ async def test_the_count_of_a_deletion_has_the_notices(tmp_path):
 
 
 @pytest.mark.parametrize("adviser", ["notice", "warning"])
-@pytest.mark.parametrize("query", [KEYED_SUMS, "SELECT _ts, _key, n FROM t"], ids=["windows", "rows"])
+@pytest.mark.parametrize(
+    "query", sampled([KEYED_SUMS, "SELECT _ts, _key, n FROM t"], quick_count=1), ids=["windows", "rows"]
+)
 async def test_the_statement_that_follows_a_refresh_repairs_a_view_that_has_moved_on(tmp_path, query, adviser):
     async def add_second(second, keys):
         await one.write(*((1_000 * second, {"s": key, "n": second}) for key in keys))

@@ -9,6 +9,7 @@ from sharding.api.materialized import RANGES_MAX
 from store.errors import QueryTooLargeError
 from tests.query.materialized.current.test_current_rows import CURRENT, change_position, fill, read
 from tests.query.materialized.steps.test_step import seal
+from tests.support.tiers import sampled
 from tests.support.view_node import START_MS, SUMS, view_node
 
 pytestmark = pytest.mark.virtual_time
@@ -70,7 +71,7 @@ async def test_a_new_key_does_not_bring_back_the_events_that_the_join_has_droppe
         assert (await read(one), await list_causes(one, 3)) == ([(0, 10), (1_000, 100)], ["missed"])
 
 
-@pytest.mark.parametrize("is_sealed", [False, True])
+@pytest.mark.parametrize("is_sealed", sampled([True, False], quick_count=1))
 async def test_windows_between_many_late_events_stay_as_they_are(tmp_path, is_sealed):
     seconds = range(4 * RANGES_MAX)
     async with view_node(tmp_path) as one:

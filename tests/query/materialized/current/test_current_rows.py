@@ -24,7 +24,7 @@ from tests.query.materialized.test_service import ADMIN, ANN
 from tests.sharding.access.samples import acl
 from tests.sharding.streams.runs.test_tiering import SCHEMA
 from tests.support.spread_cluster import spread_cluster
-from tests.support.tiers import example_count
+from tests.support.tiers import example_count, sampled
 from tests.support.view_node import START_MS, SUMS, serve_views, view_node
 
 pytestmark = pytest.mark.virtual_time
@@ -303,7 +303,7 @@ async def test_flight_sql_lists_it_except_for_a_pattern(tmp_path):
             await read(one, "p")
 
 
-@pytest.mark.parametrize("is_sealed", [False, True])
+@pytest.mark.parametrize("is_sealed", sampled([True, False], quick_count=1))
 async def test_a_deletion_leaves_the_other_windows_current(tmp_path, is_sealed):
     async with view_node(tmp_path) as one:
         await fill(one)

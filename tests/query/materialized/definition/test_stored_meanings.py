@@ -27,6 +27,7 @@ from tests.support.last_release import (
     export_last_release,
 )
 from tests.support.polling import wait_until
+from tests.support.tiers import sampled
 from tests.support.view_node import START_MS, view_node
 
 from .test_declarations import produce
@@ -52,21 +53,21 @@ ESCAPES = Fault("last(_key)::VARCHAR", "K\\xC3\\xB6ln", "Köln", "escapes")
 ROUNDED_TEXT = Fault("max(n) = '6.5'", True, False, "rounds text")
 FAULTS = (
     JSON_LENGTH,
-    JSON_MEMBER,
-    Fault("last('re' IN tags)", True, False, "JSON text", "last('re' IN tags::JSON::VARCHAR[])"),
     ESCAPES,
-    Fault("last(s || _key)", "KölnK\\xC3\\xB6ln", "KölnKöln", "escapes"),
-    Fault("array_to_string(list(_key), ',')", "K\\xC3\\xB6ln", "Köln", "escapes"),
     ROUNDED_TEXT,
     Fault("least(max(n), '6.5')::DOUBLE", 7, 6.5, "would be rounded", "least(max(n), 6.5)::DOUBLE"),
     Fault("minute(max(_ts) AT TIME ZONE 'UTC+05:30')", 0, 30, "time zone"),
+    JSON_MEMBER,
+    Fault("last('re' IN tags)", True, False, "JSON text", "last('re' IN tags::JSON::VARCHAR[])"),
+    Fault("last(s || _key)", "KölnK\\xC3\\xB6ln", "KölnKöln", "escapes"),
+    Fault("array_to_string(list(_key), ',')", "K\\xC3\\xB6ln", "Köln", "escapes"),
 )
 RIGHT_EXPRESSIONS = {
     "sum(n)::BIGINT": 7,
-    "last(decode(_key)) || ' concat(_key)'": "Köln concat(_key)",
+    "max(decode(_key)) || ' concat(_key)'": "Köln concat(_key)",
     "bool_or(_key = 'Bonn')": False,
-    "len(last(tags)::JSON::VARCHAR[])": 2,
-    "last(tags->>0)": "red",
+    "len(max(tags)::JSON::VARCHAR[])": 2,
+    "max(tags->>0)": "red",
     "max(n) > 6.5": True,
 }
 
@@ -98,33 +99,31 @@ async def write_second(one, second):
     await one.close_before(1_000 * (second + 1), "j")
 
 
-async def test_a_view_with_a_wrong_meaning_computes_nothing_until_it_is_replaced(tmp_path):
-    views = {f"v{number}": fault for number, fault in enumerate(FAULTS)}
+@pytest.mark.parametrize("fault", sampled(FAULTS, quick_count=5), ids=lambda fault: fault.expression)
+async def test_a_view_with_a_wrong_meaning_computes_nothing_until_it_is_replaced(tmp_path, fault):
+    current = 'SELECT r FROM "v.__current"'
     async with view_node(tmp_path) as one:
         await one.create_source("j", ATTRIBUTES)
         await write_second(one, 0)
-        for name, fault in views.items():
-            await define_as_released(one, make_query(fault.expression), name)
-            with pytest.raises(BlockedError, match=f"{fault.cause}.*OR REPLACE.*REFRESH"):
-                await one.catch_up(name)  # It blocks even while no step is due.
+        await define_as_released(one, make_query(fault.expression), "v")
+        with pytest.raises(BlockedError, match=f"{fault.cause}.*OR REPLACE.*REFRESH"):
+            await one.catch_up()  # It blocks even while no step is due.
 
         await write_second(one, 1)
-        for name, fault in views.items():
-            current = f'SELECT r FROM "{name}.__current"'
+        with pytest.raises(InvalidQueryError, match=fault.cause):
+            await one.refresh(0, 1_000)
+        assert await one.query(current) == [(fault.wrong,)]
+        assert await one.list_problems(current) == [("blocked", 1)]
+        if fault.corrected:
             with pytest.raises(InvalidQueryError, match=fault.cause):
-                await one.refresh(0, 1_000, name)
-            assert await one.query(current) == [(fault.wrong,)], fault
-            assert await one.list_problems(current) == [("blocked", 0)], fault
-            if fault.corrected:
-                with pytest.raises(InvalidQueryError, match=fault.cause):
-                    await one.define(make_query(fault.expression), name)
+                await one.define(make_query(fault.expression))
 
-            await one.define(make_query(fault.corrected or fault.expression), name)
-            await one.catch_up(name)
-            assert await one.rows("r", name) == [(0, fault.wrong), (1_000, fault.right)], fault
-            await one.refresh(0, 1_000, name)
-            assert await one.query(current) == [(fault.right,)] * 2, fault
-            assert await one.list_problems(current) == [], fault
+        await one.define(make_query(fault.corrected or fault.expression))
+        await one.catch_up()
+        assert await one.rows("r") == [(0, fault.wrong), (1_000, fault.right)]
+        await one.refresh(0, 1_000)
+        assert await one.rows("r") == [(1_000, fault.right), (0, fault.right)]
+        assert await one.list_problems() == []
 
 
 async def test_a_view_that_no_correction_concerns_keeps_running(tmp_path):
@@ -158,8 +157,9 @@ WRITE_VIEWS = """
 import sys, time, timesplit
 folder, *queries = sys.argv[1:]
 with timesplit.open(folder) as database:
-    database.create_topic("j", partitions=1, schema={attributes!r}, configs={{"retention.ms": -1}})
-    database.insert("j", timesplit.Record(value={event!r}, key="Köln", timestamp={start_ms}))
+    database.create_topic("j", partitions=1, schema={attributes!r}, configs={{"retention.ms": -1, "lateness.ms": 0}})
+    for ms in (0, 5_000):  # The second event closes the first window.
+        database.insert("j", timesplit.Record(value={event!r}, key="Köln", timestamp={start_ms} + ms))
     for number, query in enumerate(queries):
         database.sql(f"CREATE MATERIALIZED VIEW v{{number}} AS {{query}}")
     while not all(len(database.events(f"v{{number}}")) for number in range(len(queries))):
@@ -195,15 +195,17 @@ def test_the_remedy_repairs_a_view_that_a_release_has_stored(tmp_path, commit, f
             return select("SELECT error FROM information_schema.materialized_views WHERE state = 'blocked'")
 
         wait_until(list_errors, what="the blockage")
-        assert select("SELECT r FROM v0") == [fault.wrong]
-        database.insert("j", timesplit.Record(value=EVENT, key="Köln"))
+        database.insert("j", timesplit.Record(value=EVENT, key="Köln", timestamp=START_MS + 10_000))
         for number, value in enumerate(RIGHT_EXPRESSIONS.values(), 1):
-            assert select(f'SELECT r FROM "v{number}.__current"') == [value, value]
+            text = f"SELECT r FROM v{number}"
+            wait_until(lambda text=text: len(select(text)) >= 2, what="a row of the new release")
+            assert set(select(text)) == {value}
+        assert select('SELECT r FROM "v0.__current"') == [fault.wrong]
         (error,) = list_errors()
         assert fault.cause in error
 
         database.sql(f"CREATE OR REPLACE MATERIALIZED VIEW v0 AS {make_query(fault.corrected or fault.expression)}")
         first, end = format_timestamp_ms(START_MS), format_timestamp_ms(START_MS + 1_000)
         database.sql(f"REFRESH MATERIALIZED VIEW v0 FROM '{first}' TO '{end}'")
-        assert select('SELECT r FROM "v0.__current"') == [fault.right] * 2
+        assert select('SELECT r FROM "v0.__current"') == [fault.right] * 3
         wait_until(lambda: not list_errors(), what="the end of the blockage")

@@ -11,6 +11,7 @@ from query.materialized.definition.statements import parse_view_statement
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
 from sharding.api.time_grids import list_history_times
 from store.errors import InvalidQueryError
+from tests.support.tiers import sampled
 from tests.support.view_node import ANYONE, START_MS, view_node
 
 pytestmark = pytest.mark.virtual_time
@@ -96,7 +97,7 @@ async def test_a_window_from_before_its_zone_moved_is_never_written_in_part(tmp_
         assert await one.rows() == [(0, 2)]
 
 
-@pytest.mark.parametrize("zone", ["America/Sao_Paulo", "Europe/Istanbul"])
+@pytest.mark.parametrize("zone", sampled(["America/Sao_Paulo", "Europe/Istanbul"], quick_count=1))
 async def test_windows_follow_the_clock_changes_that_a_zone_has_abolished(tmp_path, zone):
     window = f"time_bucket(INTERVAL 8 hours, _ts AT TIME ZONE '{zone}') AT TIME ZONE '{zone}'"
     query = f"SELECT {window} AS w, count(*) AS n FROM t GROUP BY w"

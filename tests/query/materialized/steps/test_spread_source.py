@@ -21,6 +21,7 @@ from tests.sharding.streams.runs.test_tiering import (
 from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.polling import until_true
 from tests.support.spread_cluster import spread_cluster
+from tests.support.tiers import sampled
 from tests.support.view_node import ATTRIBUTES, START_MS, SUMS, serve_views, view_node
 
 pytestmark = pytest.mark.virtual_time
@@ -58,7 +59,7 @@ async def test_a_backfill_waits_for_the_bucket_and_every_node_reports_that(tmp_p
         await nodes.wait_for(has_all, "the stragglers")
 
 
-@pytest.mark.parametrize("configs", [COMPACTED, {"retention.ms": "999999999"}])
+@pytest.mark.parametrize("configs", sampled([COMPACTED, {"retention.ms": "999999999"}], quick_count=1))
 async def test_a_node_without_a_replica_caches_a_lookup_table_until_it_changes(tmp_path, monkeypatch, configs):
     time = SimpleNamespace(until=lambda is_done: until_true(is_done, what="the request"))
     async with spread_cluster(tmp_path, 2) as nodes, AsyncExitStack() as stack:
@@ -96,8 +97,8 @@ async def test_a_waiting_materialized_view_is_a_reader_of_the_watermark(tmp_path
         assert [*deferral._demanded_until_ms] == [source_id]
 
 
-@pytest.mark.parametrize("replicas", [[(1,), (1,)], [(1,), (2,)]])
-@pytest.mark.parametrize("sealed_count", [0, 1, 2])
+@pytest.mark.parametrize("replicas", sampled([[(1,), (2,)], [(1,), (1,)]], quick_count=1))
+@pytest.mark.parametrize("sealed_count", sampled([1, 0, 2], quick_count=1))
 async def test_every_node_recomputes_the_windows_that_a_deletion_left_whole(tmp_path, replicas, sealed_count):
     time = SimpleNamespace(until=lambda is_done: until_true(is_done, what="the request"))
     async with spread_cluster(tmp_path, 2) as nodes, AsyncExitStack() as stack:

@@ -160,7 +160,7 @@ CLEAR = {
 }
 
 
-@pytest.mark.parametrize("step", [2, pytest.param(1, marks=pytest.mark.evidence)])
+@pytest.mark.parametrize("step", [4, pytest.param(1, marks=pytest.mark.evidence)])
 async def test_an_ambiguous_order_fails_with_a_cast_for_each_meaning(tmp_path, step):
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", TRADES[:1], schema=Schema.of({"declared": "string"}))

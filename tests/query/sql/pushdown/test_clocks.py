@@ -16,10 +16,11 @@ from store.model.schema import Schema
 from store.model.timestamps import NanosecondTime
 from store.runs import reader
 from tests.gateway.test_any_node import serve_http
-from tests.query.sql.old_runs import seal_as_format_8
+from tests.query.sql.old_runs import seal_old_runs
 from tests.query.sql.sources.fields.test_resolver import open_topics
 from tests.query.sql.test_service import REQUESTER, run_query, run_sql_service
 from tests.support.fake_clock import FakeClock
+from tests.support.old_runs import to_format_8
 from tests.support.partitions import append_with_retry
 from tests.support.tiers import sampled
 from tests.support.time_node import time_node
@@ -97,7 +98,7 @@ async def append(node, topic, events):
 async def test_results_follow_the_attribute_as_it_departs_from_event_time(tmp_path, monkeypatch, case):
     unit, is_old = case
     if is_old:
-        seal_as_format_8(monkeypatch)
+        seal_old_runs(monkeypatch, to_format_8)
     else:
         monkeypatch.delattr(reader, "profile_times")  # The manifest has the profile.
     async with time_node(tmp_path, FakeClock(START_MS + 9 * HOUR_MS)) as node, run_sql_service(node, tmp_path) as sql:

@@ -15,8 +15,9 @@ from store.decoding.schema_cache import SchemaCache
 from store.model.events import Record
 from store.model.schema import Schema
 from store.query import mistyped_counter
-from tests.query.sql.old_runs import seal_as_format_7, seal_as_format_8
+from tests.query.sql.old_runs import seal_old_runs
 from tests.query.sql.sources.fields.test_resolver import ORDERS, Registry, open_topics
+from tests.support.old_runs import to_format_7, to_format_8
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import avro, prefix, protobuf, trade_file
 from tests.support.view_node import START_MS, SUMS, serve_views, view_node
@@ -108,7 +109,7 @@ async def test_every_fault_has_one_count_for_the_range_and_a_remedy(tmp_path):
 
 
 async def test_runs_of_format_8_are_counted_and_an_erasure_stores_the_counts(tmp_path, monkeypatch):
-    seal_as_format_8(monkeypatch)
+    seal_old_runs(monkeypatch, to_format_8)
     async with view_node(tmp_path) as one:
         for case in ("unreadable", "lines", "parent", "units"):
             await create(one, case, case)
@@ -211,7 +212,7 @@ async def test_a_view_counts_each_event_once_and_is_repaired_by_creating_it_agai
 
 
 async def test_a_view_takes_shorter_steps_instead_of_leaving_records_unchecked(tmp_path, monkeypatch):
-    seal_as_format_7(monkeypatch)
+    seal_old_runs(monkeypatch, to_format_7)
     monkeypatch.setattr(mistyped_counter, "RECORDS_MAX", mistyped_counter.RECORDS_PER_RUN + 1)
     async with view_node(tmp_path) as one:
         for ms in (0, 1_000, 2_000):
@@ -225,7 +226,7 @@ async def test_a_view_takes_shorter_steps_instead_of_leaving_records_unchecked(t
 
 @pytest.mark.parametrize("is_failing", [False, True])
 async def test_a_view_keeps_its_pace_if_shorter_steps_check_no_more(tmp_path, monkeypatch, is_failing):
-    seal_as_format_7(monkeypatch)
+    seal_old_runs(monkeypatch, to_format_7)
     monkeypatch.setattr(mistyped_counter, "RECORDS_MAX", 0)
     if is_failing:
         monkeypatch.setattr(mistyped_counter.MistypedCounter, "count", Mock(side_effect=OSError("unreadable")))
