@@ -24,7 +24,16 @@ from sharding.api.cluster import (
 from sharding.api.configs import ConfigEntry
 from sharding.api.coordinators import FetchedOffsets
 from sharding.api.erasures import ErasureDescription, ErasureOnNode
-from sharding.api.groups import CommittedOffset, GroupDescription, JoinResult, JoinSpec, MemberDescription, SyncResult
+from sharding.api.groups import (
+    CommittedOffset,
+    ConsumerHeartbeat,
+    GroupDescription,
+    HeartbeatResult,
+    JoinResult,
+    JoinSpec,
+    MemberDescription,
+    SyncResult,
+)
 from sharding.api.partitions import (
     NOTHING_RESOLVED,
     AppendResult,
@@ -289,6 +298,11 @@ class FakeGroups:
 
     def heartbeat(self, group_id: str, generation: int, member_id: str, instance_id: str | None) -> None:
         self._check(group_id, generation, member_id)
+
+    async def consumer_heartbeat(self, group_id: str, heartbeat: ConsumerHeartbeat) -> HeartbeatResult:
+        del group_id
+        self._raise_if_rejecting()
+        return HeartbeatResult(member_id=heartbeat.member_id, epoch=1, assigned=None)
 
     async def leave(self, group_id: str, members: Sequence[tuple[str, str | None]]) -> list[Exception | None]:
         self._raise_if_rejecting()

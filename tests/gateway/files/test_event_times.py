@@ -71,9 +71,23 @@ def test_columns_with_the_same_times_need_no_option():
     assert read_times(b"time,day\n12.5,2026-01-05\n") == [ms(2026, 1, 5)]
 
 
-@pytest.mark.parametrize("pattern", ["%y/%m/%d", "%y-%m-%d 00:00:00", "%y.%m.%d", "%y-%b-%d"])
+LEADING_YEAR_PATTERNS = ["%y/%m/%d", "%y-%m-%d 00:00:00", "%y.%m.%d", "%y-%b-%d"]
+LEADING_YEAR_DATES = [
+    days(date(2017, 6, 9), 2),
+    days(date(2017, 6, 9), 500),
+    shuffled(days(date(2017, 1, 1), 300)),
+    MONTHS,
+]
+
+
+# CI has each pattern and each series of dates once.
 @pytest.mark.parametrize(
-    "dates", [days(date(2017, 6, 9), 2), days(date(2017, 6, 9), 500), shuffled(days(date(2017, 1, 1), 300)), MONTHS]
+    ("pattern", "dates"),
+    [
+        pytest.param(pattern, dates, marks=() if pattern_index == dates_index else pytest.mark.evidence)
+        for pattern_index, pattern in enumerate(LEADING_YEAR_PATTERNS)
+        for dates_index, dates in enumerate(LEADING_YEAR_DATES)
+    ],
 )
 def test_dates_with_a_leading_year_need_an_option(pattern, dates):
     texts = [day.strftime(pattern) for day in dates]

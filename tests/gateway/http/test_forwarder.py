@@ -98,14 +98,12 @@ async def test_a_forwarded_body_in_parts_counts_once_towards_the_quota():
 
 async def test_a_seal_is_forwarded_to_the_leader_of_partition_0():
     async with three_nodes() as (_, first, second, leader):
-        first.stream.rejection = NotLeaderError(3)
-        second.stream.rejection = NotLeaderError()
+        first.streams.by_name["t"].rejection = NotLeaderError(3)
+        second.streams.by_name["t"].rejection = NotLeaderError()
         path = f"{API}/topics/t/splits/seal"
-        forwarded = await first.client.post(path, {}, authorization=ADMIN)
-        direct = await leader.client.post(path, {}, authorization=ADMIN)
-        assert (forwarded.status, forwarded.body) == (direct.status, direct.body)
-        assert forwarded.status < 300
-        assert_problem(await second.client.post(path, {}, authorization=ADMIN), 503, "not the leader")
+        assert (await first.client.post(path, b"", authorization=ADMIN)).status == 204
+        assert len(leader.streams.by_name["t"].requests) == 1
+        assert_problem(await second.client.post(path, b"", authorization=ADMIN), 503, "not the leader")
 
 
 async def test_a_group_is_described_by_its_coordinator():

@@ -14,6 +14,7 @@ from gateway.http.routes import topics
 from sharding.access.interfaces import Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType
 from sharding.api.partitions import NOTHING_RESOLVED
 from sharding.services.partitions import PartitionService
+from tests.support.tiers import sampled
 from tests.support.time_nodes import time_nodes
 
 TIME_MS = 1_600_000_000_000
@@ -112,7 +113,7 @@ def peeks(monkeypatch):
     return counts
 
 
-@pytest.mark.parametrize("seed", [0, 1])
+@pytest.mark.parametrize("seed", sampled([0, 1], quick_count=1))
 async def test_the_short_paths_change_no_response_and_no_record(tmp_path, monkeypatch, peeks, seed):
     short_log, short_records = await tell_story(tmp_path / "short", seed)
     monkeypatch.setattr(topics, "peek_lone_record", lambda _: None)

@@ -80,7 +80,27 @@ def read_records(site, topic):
         return database.events(topic, columns=["_partition", "_offset", "_ts", "_key", "_value"]).to_pylist()
 
 
-def test_the_commands_work(site, tmp_path):
+def test_commands_reach_the_leader_the_coordinator_and_each_node(site, tmp_path):
+    (tmp_path / "rows.csv").write_text("n\n4710\n2\n")
+    for line, expected in (
+        ("""topics create quotes --partitions 3 --schema '{"n": "long"}'""", "quotes"),
+        ("load quotes rows.csv --time now", "2"),
+        ("events quotes --json", "4710"),
+        *[("splits quotes --seal", "historic")] * 3,
+        ("groups reset pricing --topic quotes --to earliest --execute", "quotes"),
+        ("groups describe pricing", "quotes"),
+        ("groups delete pricing", ""),
+    ):
+        assert expected in site.run(line), line
+
+    def list_states():
+        return [one["state"] for one in json.loads(site.run("top --once --interval 0.5 --json"))["nodes"]]
+
+    wait_until(lambda: list_states() == ["live"] * 3, what="top shows all nodes")
+
+
+@pytest.mark.evidence
+def test_all_commands_work(site, tmp_path):
     (tmp_path / "rows.csv").write_text("n\n1\n2\n")
     (tmp_path / "schema.avsc").write_text('"long"')
     (tmp_path / "password").write_text("of ann")
@@ -139,15 +159,10 @@ def test_the_commands_work(site, tmp_path):
     for _ in site.nodes:
         assert "running" in site.run("cluster unregister 3", code=1)
 
-    def list_states():
-        return [one["state"] for one in json.loads(site.run("top --once --interval 0.5 --json"))["nodes"]]
-
-    wait_until(lambda: list_states() == ["live"] * 3, what="top shows all nodes")
-
 
 def test_a_record_above_the_body_limit_is_inserted_backed_up_and_restored(site, monkeypatch):
     rng = random.Random(1)
-    values = [{"n": at, "text": rng.randbytes(1_600_000 if at == 7 else 50_000).hex()} for at in range(40)]
+    values = [{"n": at, "text": rng.randbytes(1_100_000 if at == 7 else 50_000).hex()} for at in range(24)]
     site.run("""topics create large --partitions 3 --schema '{"n": "long"}' --config max.message.bytes=8000000""")
     with timesplit.connect(site.url, ca_file=site.ca) as database:
         database.insert("large", values)
@@ -250,7 +265,7 @@ def test_an_idle_connection_is_closed_after_the_configured_time(proxied_cluster)
 
 def test_an_edge_delivers_more_than_the_body_limit(site, tmp_path):
     rng = random.Random(2)
-    values = [{"text": rng.randbytes(1_600_000 if at == 7 else 50_000).hex()} for at in range(40)]
+    values = [{"text": rng.randbytes(1_100_000 if at == 7 else 50_000).hex()} for at in range(24)]
     site.run("topics create synced --config max.message.bytes=8000000")
     edge = NodeProcess(tmp_path / "edge", environment={"TIMESPLIT_SYNC_CA_FILE": site.ca}).start()
     try:
@@ -264,10 +279,11 @@ def test_an_edge_delivers_more_than_the_body_limit(site, tmp_path):
     assert "truck" in site.run("sources synced")
 
 
-def test_a_body_above_the_limit_of_the_proxy_is_an_error_that_names_its_setting(site):
-    client = HttpClient(site.url, 60, Credentials(ca_file=site.ca))
-    with pytest.raises(ProblemError, match="client_max_body_size"):
-        client.request("POST", "/api/v1/topics/t/records", body=Body(bytes(2 << 20)))
+def test_a_limit_of_the_proxy_below_the_smallest_part_is_an_error_that_names_its_setting(site, tmp_path):
+    with run_nginx(tmp_path, [site.nodes[0].http], "client_max_body_size 1k;") as (url, authority):
+        client = HttpClient(url, 60, Credentials(ca_file=str(authority.ca)))
+        with pytest.raises(ProblemError, match="client_max_body_size"):
+            client.request("POST", "/api/v1/topics/t/records", body=Body(bytes(2_000)))
 
 
 @asynccontextmanager

@@ -16,6 +16,7 @@ from tests.gateway.http.test_app import ApiHarness, assert_problem, get, run
 from tests.manual.test_http import list_endpoints
 from tests.support.fake_stream import FakeStreamNode
 from tests.support.openapi_validator import index_routes, list_declared
+from tests.support.tiers import sampled
 from timesplit.observability.prometheus import Exposition
 
 
@@ -25,8 +26,12 @@ def operations() -> dict[str, dict]:
 
 
 @pytest.mark.system
-def test_the_document_is_valid_openapi() -> None:
-    OpenAPIV31SpecValidator(json.loads(json.dumps(build_document(list_declared())))).validate()
+@pytest.mark.parametrize("stride", sampled([10, 1], quick_count=1))
+def test_the_document_is_valid_openapi(stride: int) -> None:
+    """One function renders all paths, and the validator is slow, so CI checks a sample of them, with all components."""
+    document = json.loads(json.dumps(build_document(list_declared())))
+    document["paths"] = dict([*document["paths"].items()][::stride])
+    OpenAPIV31SpecValidator(document).validate()
 
 
 def test_the_document_lists_every_route_with_its_required_permission() -> None:

@@ -15,6 +15,7 @@ from tests.gateway.kafka.test_fetch import SIZE, count_batches, fill
 from tests.support.fake_node import FakePartition
 from tests.support.kafka_listener import served
 from tests.support.produce import fetch_request, fetched, produce_request, topic_id_of
+from tests.support.tiers import sampled
 
 BOTH = ("t", 0, 0), ("t", 1, 0)
 
@@ -64,7 +65,7 @@ async def change_a_partition(random, listener, producer):
     log.advance(log.high_watermark)
 
 
-@pytest.mark.parametrize("version", [7, 11, 12, 16])
+@pytest.mark.parametrize("version", sampled([16, 7, 11, 12], quick_count=2))
 async def test_remembered_state_and_sessions_give_the_results_of_a_new_connection(version):
     random = Random(version)
     async with served() as listener:

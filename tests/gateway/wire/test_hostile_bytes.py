@@ -159,7 +159,7 @@ def test_records_longer_than_the_frame_are_malformed() -> None:
     assert decoded.topic_data[0].partition_data[0].records == b"1234"
 
 
-@pytest.mark.parametrize("layout", FLEXIBLE, ids=str)
+@pytest.mark.parametrize("layout", sample_layouts(FLEXIBLE), ids=str)
 def test_unknown_tags_are_skipped(layout: Layout) -> None:
     message = layout.ours()
     plain = layout.encode(message)

@@ -29,28 +29,25 @@ async def test_strict_mode_needs_a_time_bound_to_filter_or_group_by_an_added_col
         assert (await get("events", {})).status_code == 200
 
 
-@pytest.mark.parametrize(
-    ("route", "parameters"),
-    [
-        ("events", {"where": "s = 'a'"}),
-        ("aggregate", {"by": "s", "every": "1s"}),
-        ("aggregate", {"by": "s", "emit": "changes"}),
-    ],
-)
-async def test_a_followed_query_is_warned_too(tmp_path, route, parameters):
+async def test_a_followed_query_is_warned_too(tmp_path):
     async with serve(tmp_path) as (one, client, _):
         await add_columns(one)
-        path, parameters = f"/api/v1/topics/v/{route}", {"follow": "true", **parameters}
-        # HEAD runs the first page of the endless response.
-        warned = await client.head(path, params=parameters)
-        assert warned.status_code == 200
-        assert any("warning" in name for name in warned.headers)
-        strict = {"strict": "true", **parameters}
-        assert (await client.head(path, params=strict)).is_error
-        assert f"from={ADDED}" in (await client.get(path, params=strict)).json()["detail"]
-        assert (await client.head(path, params={**strict, "from": ADDED})).status_code == 200
-        if "every" in parameters:
-            assert (await client.head(path, params={**strict, "after": START_MS + 1_000})).status_code == 200
+        for route, query in (
+            ("events", {"where": "s = 'a'"}),
+            ("aggregate", {"by": "s", "every": "1s"}),
+            ("aggregate", {"by": "s", "emit": "changes"}),
+        ):
+            path, parameters = f"/api/v1/topics/v/{route}", {"follow": "true", **query}
+            # HEAD runs the first page of the endless response.
+            warned = await client.head(path, params=parameters)
+            assert warned.status_code == 200
+            assert any("warning" in name for name in warned.headers)
+            strict = {"strict": "true", **parameters}
+            assert (await client.head(path, params=strict)).is_error
+            assert f"from={ADDED}" in (await client.get(path, params=strict)).json()["detail"]
+            assert (await client.head(path, params={**strict, "from": ADDED})).status_code == 200
+            if "every" in parameters:
+                assert (await client.head(path, params={**strict, "after": START_MS + 1_000})).status_code == 200
 
 
 async def test_a_pattern_or_window_query_is_warned_unless_it_only_shows_the_column(tmp_path):

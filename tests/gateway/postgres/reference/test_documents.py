@@ -39,7 +39,7 @@ def node():
         yield running
 
 
-@pytest.mark.parametrize("name", sampled(["asyncpg", "psycopg"], quick_count=1))
+@pytest.mark.parametrize("name", sampled(["psycopg", "asyncpg"], quick_count=1))
 def test_paths_documents_keys_and_patterns_can_be_parameters(node, name):
     with open_client(name, *node) as client:
         for condition, value, ids in CONDITIONS:

@@ -36,7 +36,9 @@ def check(node, results, rejected_share_max):
     assert len(surprises) <= rejected_share_max * len(results), surprises
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.evidence if name == GENERATED else ()) for name in NAMES]
+)
 def test_the_results_equal_the_recorded_ones(node, name):
     results = read_recording(name)
     assert [one["sql"] for one in results] == list_statements(name), "the recording is outdated"
