@@ -24,6 +24,9 @@ FLAGS = (
     "--disable-background-networking", "--disable-component-update", "--disable-sync",
 )  # fmt: skip
 
+# The console then loads only the screens that a test opens. Preloading the others would double its requests.
+SAVE_DATA = 'Object.defineProperty(navigator.connection, "saveData", { value: true, configurable: true })'
+
 DEADLINE_MS = 60_000
 VIEWPORT: ViewportSize = {"width": 1280, "height": 900}
 
@@ -76,6 +79,7 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrowserContext
             timezone_id="Asia/Tokyo",  # times must be shown in UTC in every browser time zone
             permissions=["clipboard-read", "clipboard-write"],
         )
+        context.add_init_script(SAVE_DATA)
         context.set_default_timeout(DEADLINE_MS)
         expect.set_options(timeout=DEADLINE_MS)
         yield context
@@ -130,6 +134,15 @@ def open_page(tab: Page, guard: PageGuard, filled: NodeProcess) -> Iterator[Open
         return tab
 
     yield opened
+    assert guard.list_failed_requests(tab) == []
+
+
+@pytest.fixture
+def empty_page(tab: Page, guard: PageGuard, filled: NodeProcess) -> Iterator[Page]:
+    """Yield a page of the node without the console, for tests that import one of its modules."""
+    tab.goto(f"http://{filled.http}/health/live")
+    guard.allow("status of 404")  # The page names no icon, so the browser may request the default one.
+    yield tab
     assert guard.list_failed_requests(tab) == []
 
 

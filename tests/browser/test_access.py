@@ -1,5 +1,7 @@
 """Accessibility of the console: axe checks in light and dark mode, focus and keyboard navigation."""
 
+from itertools import product
+
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Page, expect
@@ -10,27 +12,33 @@ from .conftest import Open
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
 
+AUDITED_IN_CI = [
+    ("#/stream?topic=trades&by=symbol&as=lines", "light"),
+    ("#/query?topic=trades", "dark"),
+    ("#/topics", "light"),
+    ("#/splits?topic=trades", "dark"),
+    ("#/groups", "light"),
+    ("#/cluster", "dark"),
+    ("#/load", "light"),
+]
+OTHER_ADDRESSES = [
+    *(f"#/manage?topic=trades&part={part}" for part in ("settings", "attributes", "partitions", "produce")),
+    "#/apps",
+    "#/schemas",
+    "#/access?section=acls",
+]
 
-@pytest.mark.parametrize("scheme", ["light", "dark"])
-@pytest.mark.parametrize(
-    "address",
-    [
-        *(
-            pytest.param(f"#/manage?topic=trades&part={part}", marks=pytest.mark.evidence)
-            for part in ("settings", "attributes", "partitions", "produce")
-        ),
-        "#/stream?topic=trades&by=symbol&as=lines",
-        "#/query?topic=trades",
-        "#/topics",
-        "#/splits?topic=trades",
-        "#/groups",
-        "#/cluster",
-        "#/apps",
-        "#/load",
-        pytest.param("#/schemas", marks=pytest.mark.evidence),
-        pytest.param("#/access?section=acls", marks=pytest.mark.evidence),
-    ],
-)
+
+def list_audits() -> list[object]:
+    """Return each address in both colour schemes. All screens share their colours, so CI alternates the schemes."""
+    addresses = [*(address for address, _ in AUDITED_IN_CI), *OTHER_ADDRESSES]
+    return [
+        pytest.param(*audit, marks=() if audit in AUDITED_IN_CI else pytest.mark.evidence)
+        for audit in product(addresses, ("light", "dark"))
+    ]
+
+
+@pytest.mark.parametrize(("address", "scheme"), list_audits())
 def test_axe_finds_nothing_serious(open_page: Open, address: str, scheme: str) -> None:
     page = open_page(address)
     # Disable transitions, so that axe does not measure intermediate colours.

@@ -208,7 +208,7 @@ def test_a_user_without_cluster_acls_is_shown_the_denial(secured: NodeProcess, t
         expect(tab.locator("#own").get_by_role("button")).to_have_count(0)
 
 
-def test_the_lockout_warning_follows_the_acl_rules(open_page: Open) -> None:
+def test_the_lockout_warning_follows_the_acl_rules(empty_page: Page) -> None:
     def acl(principal: str, permission: str = "allow", operation: str = "alter", host: str = "*") -> dict[str, str]:
         fields = {"permission": permission, "operation": operation, "host": host}
         return {"principal": f"User:{principal}", "resource_type": "cluster", **fields}
@@ -223,7 +223,7 @@ def test_the_lockout_warning_follows_the_acl_rules(open_page: Open) -> None:
         ([own], [own, acl("ann", "deny", "create")], False, None),
         ([own], [own, acl("ann", "deny", host="192.0.2.7")], False, "may lock you out"),
     ]
-    found = open_page("#/access").evaluate(
+    found = empty_page.evaluate(
         """async (cases) => {
           const { describeConsequences } = await import("/static/acl_lockout.js");
           return cases.map(([before, after, isSuper]) => describeConsequences(before, after, { user: "ann", isSuper }));

@@ -11,6 +11,7 @@ from playwright.sync_api import Page, expect
 
 from cep.runtime.status_reports import AppReport, InputReport, ResultReport
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import sampled
 
 from .conftest import Open, log_in
 from .sample_node import BEGIN_MS
@@ -89,7 +90,7 @@ def choose(screen: Page, app: str) -> None:
     expect(screen.locator("#title h2")).to_have_text(app)
 
 
-def test_an_app_shows_its_progress_and_latest_rows(screen: Page) -> None:
+def test_an_app_shows_its_progress_and_its_latest_rows_matches_and_crossings(screen: Page) -> None:
     expect(screen.locator("#title h2")).to_have_text("candles")
     expect(screen.locator("#own .state")).to_have_text("running on worker-a")
     expect(screen.locator("#own")).to_contain_text("trades, final up to 2026-01-05 09:32:30")
@@ -101,8 +102,6 @@ def test_an_app_shows_its_progress_and_latest_rows(screen: Page) -> None:
         [re.compile("^2026-01-05 09:31:00 .* 2026-01-05 09:32:00$"), "ACME", "20", "101.5"]
     )
 
-
-def test_matches_and_crossings_are_shown_with_their_times_and_without_windows(screen: Page) -> None:
     headings = ["Input watermarks", "Windows of 1 m per symbol", "Latest rows", "Latest matches"]
     expect(screen.locator("#own h3")).to_have_text([*headings, "Latest crossings", "Latest crossings"])
     for name, cells in {
@@ -122,9 +121,11 @@ def test_a_lagging_input_is_shown_as_delaying_its_app(screen: Page) -> None:
     expect(screen.locator("#title h2")).to_have_text("weather")
 
 
-def test_the_warnings_of_an_app_are_shown_as_text(screen: Page) -> None:
+def test_an_app_without_final_results_shows_its_warnings_as_text_and_no_chart(screen: Page) -> None:
     choose(screen, "fresh")
     expect(screen.locator("#own .warning")).to_have_text(WARNING)
+    expect(screen.locator("#own")).to_contain_text("nothing is final yet")
+    expect(screen.locator("#own svg")).to_have_count(0)
 
 
 def test_a_stopped_app_is_distinguished_from_an_unresponsive_one(screen: Page) -> None:
@@ -153,12 +154,6 @@ def test_a_stalled_app_is_shown_with_the_reason(screen: Page, reported: NodeProc
     expect(screen.locator("#own .state")).to_have_text("running on worker-a")
 
 
-def test_an_app_without_final_results_has_no_chart(screen: Page) -> None:
-    choose(screen, "fresh")
-    expect(screen.locator("#own")).to_contain_text("nothing is final yet")
-    expect(screen.locator("#own svg")).to_have_count(0)
-
-
 def test_the_chosen_app_is_in_the_address(screen: Page) -> None:
     choose(screen, "comfort")
     screen.reload()
@@ -167,8 +162,8 @@ def test_the_chosen_app_is_in_the_address(screen: Page) -> None:
     expect(screen.locator("#title h2")).to_have_text("candles")
 
 
-@pytest.mark.parametrize("width", [1280, 400])
-@pytest.mark.parametrize("scheme", ["light", "dark"])
+@pytest.mark.parametrize("width", sampled([400, 1280], quick_count=1))
+@pytest.mark.parametrize("scheme", sampled(["dark", "light"], quick_count=1))
 def test_it_fits_a_phone_and_axe_finds_nothing_serious(screen: Page, width: int, scheme: str) -> None:
     screen.emulate_media(color_scheme="dark" if scheme == "dark" else "light", reduced_motion="reduce")
     screen.set_viewport_size({"width": width, "height": 800})

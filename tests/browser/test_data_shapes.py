@@ -118,19 +118,18 @@ def test_a_chart_follows_the_times_of_its_result_or_says_why_it_is_missing(open_
         expect(page.locator("#tracks")).to_contain_text(shown)
 
 
-def test_ticks_of_months_and_years_follow_the_calendar(open_page: Open) -> None:
+def test_ticks_of_months_and_years_follow_the_calendar(empty_page: Page) -> None:
     list_ticks = """async (end) => {
       const { timeTicks } = await import("/static/time.js");
       return timeTicks([Date.parse("2022-02-10"), Date.parse(end)], 4).map(({ at }) => new Date(at).toISOString());
     }"""
-    page = open_page("#/apps")
     for end, months in {
         "2022-04-20": ["2022-03", "2022-04"],
         "2022-09-01": ["2022-04", "2022-07"],
         "2024-12-31": ["2023-01", "2024-01"],
         "2045-01-01": ["2030-01", "2040-01"],
     }.items():
-        assert page.evaluate(list_ticks, end) == [f"{month}-01T00:00:00.000Z" for month in months]
+        assert empty_page.evaluate(list_ticks, end) == [f"{month}-01T00:00:00.000Z" for month in months]
 
 
 def test_a_column_named_by_a_number_does_not_come_first(open_page: Open) -> None:

@@ -115,8 +115,8 @@ def visit(tab: Page, guard: PageGuard, node: NodeProcess) -> Iterator[Open]:
     assert guard.list_failed_requests(tab) == []
 
 
-def test_the_list_of_screens_is_complete(visit: Open) -> None:
-    names = visit("sources").evaluate("async () => Object.keys((await import('/static/screens.js')).SCREENS)")
+def test_the_list_of_screens_is_complete(empty_page: Page) -> None:
+    names = empty_page.evaluate("async () => Object.keys((await import('/static/screens.js')).SCREENS)")
     assert set(names) == {address.partition("?")[0] for address in SCREENS}
 
 

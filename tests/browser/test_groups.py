@@ -110,16 +110,16 @@ def test_partial_input_survives_a_refresh_and_an_invalid_time_is_reported(screen
     expect(screen.locator("#refusal-aim")).to_contain_text("yester is not a valid time")
 
 
-def test_an_unknown_group_is_reported(screen: Page, grouped: NodeProcess) -> None:
-    screen.goto(f"http://{grouped.http}/#/groups?topic=trades&group=nobody")
-    expect(screen.locator("#own")).to_contain_text("Group nobody not found")
-
-
-def test_a_topic_without_groups_shows_a_hint(screen: Page) -> None:
+def test_a_topic_without_groups_shows_a_hint_and_an_unknown_group_is_reported(
+    screen: Page, grouped: NodeProcess
+) -> None:
     screen.evaluate("() => { location.hash = '#/groups?topic=log-lines'; }")
     expect(screen.locator("#own")).to_contain_text("No group has read log-lines yet")
     expect(screen.locator("#own pre")).to_contain_text("-G my-app log-lines")
     expect(screen.locator("#groups button[aria-current=true]")).to_have_count(0)
+
+    screen.goto(f"http://{grouped.http}/#/groups?topic=trades&group=nobody")
+    expect(screen.locator("#own")).to_contain_text("Group nobody not found")
 
 
 def test_a_group_without_members_shows_its_lag(create_topic: CreateTopic, screen: Page, grouped: NodeProcess) -> None:

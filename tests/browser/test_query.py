@@ -75,22 +75,24 @@ def test_mistakes_are_explained_and_columns_proposed(page: Page) -> None:
     assert page.input_value("textarea") == "SELECT symbol"
 
 
-def test_an_error_after_the_first_rows_has_its_cause(page: Page) -> None:
+def test_an_error_after_the_first_rows_has_its_cause(empty_page: Page) -> None:
     query = """async (q) => {
       const { fetchRows } = await import("/static/api.js");
       return fetchRows("/sql", { body: { q }, maxRows: Infinity }).catch((error) => [error.status, error.message]);
     }"""
-    status, message = page.evaluate(query, "SELECT if(range < 1000000, true, error('late')) AS a FROM range(1000001)")
+    status, message = empty_page.evaluate(
+        query, "SELECT if(range < 1000000, true, error('late')) AS a FROM range(1000001)"
+    )
     assert (status, "late" in message) == (400, True)
 
 
-def test_a_warning_after_the_first_rows_is_part_of_the_result(page: Page) -> None:
+def test_a_warning_after_the_first_rows_is_part_of_the_result(empty_page: Page) -> None:
     query = """async (q) => {
       const { fetchRows } = await import("/static/api.js");
       const { rows, warnings } = await fetchRows("/sql", { body: { q }, maxRows: Infinity });
       return [rows.length, warnings];
     }"""
-    row_count, [warning] = page.evaluate(query, "SELECT if(range < 9000, 0, 'inf'::DOUBLE) AS x FROM range(9001)")
+    row_count, [warning] = empty_page.evaluate(query, "SELECT if(range < 9000, 0, 'inf'::DOUBLE) AS x FROM range(9001)")
     assert (row_count, "1 value in the column 'x'" in warning) == (9_001, True)
 
 

@@ -20,15 +20,13 @@ def page(open_page: Open) -> Page:
     return open_page("#/splits?topic=trades")
 
 
-def test_splits_are_shown_on_the_time_axis_and_partitions_in_a_table(page: Page) -> None:
+def test_splits_and_partitions_are_shown_and_the_keyboard_zooms_in_on_a_split(page: Page) -> None:
     expect(page.locator("#tracks rect.historic")).to_have_count(2)
     expect(page.locator("#tracks rect.open")).to_have_count(1)
     rows = page.locator("#below [role=row][aria-rowindex]")
     expect(rows).to_have_count(4)
     expect(rows.nth(1)).to_contain_text("node 1")
 
-
-def test_the_keyboard_zooms_in_on_a_split(page: Page) -> None:
     picture = page.get_by_role("application", name=re.compile("time splits"))
     picture.focus()
     page.keyboard.press("ArrowRight")

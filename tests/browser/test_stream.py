@@ -10,6 +10,7 @@ from playwright.sync_api import Page, expect
 
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import sampled
 
 from .conftest import Open
 from .pointer import get_box, press
@@ -74,13 +75,21 @@ def live(filled: NodeProcess) -> Iterator[Callable[[int], object]]:
     filled.delete("/api/v1/topics/live")
 
 
-def test_topics_and_counts_match_the_node(page: Page) -> None:
+def test_topics_counts_splits_and_the_watermark_match_the_node(page: Page, filled: NodeProcess) -> None:
     assert page.locator("#topics button span").all_text_contents() == ["empty.stream", "log-lines", "trades", "weather"]
     assert page.locator("#topics button small").all_text_contents() == ["0", "100", "4,500", "20"]
     assert page.locator("#topics button[aria-current=true] span").inner_text() == "trades"
     assert page.title() == "trades · Stream · Timesplit"
     assert "4,500 records" in title_text(page)
     assert "3 partitions" in title_text(page)
+
+    splits = filled.get_json("/api/v1/topics/trades/splits")["splits"]
+    bars = page.locator("#strip rect.historic, #strip rect.open")
+    assert bars.count() == len(splits) == 3
+    assert page.locator("#strip path.watermark").count() == 1
+    labels = page.locator("#strip text.mark").all_text_contents()
+    assert labels[:2] == ["10:00", "10:30"]  # though the browser is in Tokyo
+    assert "final up to 2026-01-05" in page.locator("#range").inner_text()
 
 
 def test_a_topic_from_the_sidebar_opens_with_its_default_attribute(page: Page) -> None:
@@ -91,23 +100,24 @@ def test_a_topic_from_the_sidebar_opens_with_its_default_attribute(page: Page) -
     expect(show).to_have_value("price")
 
 
-def test_the_strip_has_the_splits_the_watermark_and_times_in_utc(page: Page, filled: NodeProcess) -> None:
-    splits = filled.get_json("/api/v1/topics/trades/splits")["splits"]
-    bars = page.locator("#strip rect.historic, #strip rect.open")
-    assert bars.count() == len(splits) == 3
-    assert page.locator("#strip path.watermark").count() == 1
-    labels = page.locator("#strip text.mark").all_text_contents()
-    assert labels[:2] == ["10:00", "10:30"]  # though the browser is in Tokyo
-    assert "final up to 2026-01-05" in page.locator("#range").inner_text()
-
-
-def test_the_plot_has_one_bar_for_each_window_of_the_api(open_page: Open, filled: NodeProcess) -> None:
+def test_the_plot_has_one_bar_for_each_window_and_a_readout_for_the_pointer_and_the_keys(
+    open_page: Open, filled: NodeProcess
+) -> None:
     page = open_page("#/stream?topic=trades&by=-")
     path = page.locator(".calls a", has_text="aggregate").get_attribute("href")
     assert path is not None
     found = filled.get_json(path)["rows"]
     assert page.locator("#tracks rect.count").count() == len(found) > 100
     assert page.locator("#tracks path.band").count() >= 1
+
+    box = get_box(page, "#tracks svg.track")
+    page.mouse.move(box["x"] + box["width"] / 2, box["y"] + 30)
+    page.wait_for_function(
+        "() => /min [\\d.]+ +mean [\\d.]+ +max [\\d.]+.*events/.test(document.querySelector('.readout').textContent)"
+    )
+    page.locator("#tracks svg.track").first.focus()
+    page.keyboard.press("ArrowRight")
+    page.wait_for_function("() => /2026-01-05 .* events/.test(document.querySelector('#said').textContent)")
 
 
 def test_dragging_zooms_in_and_the_back_button_zooms_out(page: Page) -> None:
@@ -165,13 +175,6 @@ def test_user_scrolling_wins_over_table_scrolling_in_the_same_frame(page: Page) 
     wait_until(lambda: 2_000 < visible_positions(page)[0] < 2_500, what="the middle rows are visible")
 
 
-def test_a_click_survives_a_refresh(page: Page) -> None:
-    press(page, "#topics li:last-child button")
-    refresh_and_wait(page)
-    page.mouse.up()
-    expect(page.locator("#title h2")).to_have_text("weather")
-
-
 def test_the_range_menu_stays_open_if_a_refresh_occurs_during_the_click(page: Page) -> None:
     press(page, "#range .range")
     refresh_and_wait(page)
@@ -189,10 +192,16 @@ def test_a_drag_survives_a_refresh(open_page: Open) -> None:
     page.wait_for_function("() => !location.hash.includes('from=1767605500000')")
 
 
-def test_an_expanded_menu_survives_a_refresh(page: Page) -> None:
+def test_an_expanded_menu_and_a_click_survive_a_refresh(page: Page) -> None:
     page.get_by_text("Download").click()
     refresh_and_wait(page)
     expect(page.locator(".download a", has_text="parquet")).to_be_visible()
+    page.get_by_text("Download").click()
+
+    press(page, "#topics li:last-child button")
+    refresh_and_wait(page)
+    page.mouse.up()
+    expect(page.locator("#title h2")).to_have_text("weather")
 
 
 def test_a_click_in_the_live_tail_opens_the_record_that_it_began_on(
@@ -271,15 +280,13 @@ def test_late_events_are_marked_and_shown_alone(page: Page, filled: NodeProcess)
     page.wait_for_function("() => document.querySelector('#below .quiet').textContent.startsWith('4,500 records')")
 
 
-def test_a_topic_begins_with_a_line_for_each_of_its_few_keys(page: Page) -> None:
+def test_a_topic_begins_with_a_line_for_each_of_its_few_keys_and_one_group_is_chosen(page: Page) -> None:
     assert page.locator("#tracks .series").all_text_contents() == ["ACME", "INIT", "UMBR"]
     assert page.locator("#own label", has_text="by").locator("select").input_value() == "symbol"
     page.locator("#own label", has_text="by").locator("select").select_option(label="no grouping")
     page.wait_for_selector("#tracks path.band")
     assert page.locator("#tracks .series").count() == 0
 
-
-def test_groups_have_a_line_each_and_one_is_chosen(page: Page) -> None:
     page.locator("#own label", has_text="by").locator("select").select_option("symbol")
     page.click("#own button:text-is('line')")
     page.wait_for_function("() => document.querySelectorAll('#tracks path.line').length >= 3")
@@ -289,18 +296,6 @@ def test_groups_have_a_line_each_and_one_is_chosen(page: Page) -> None:
     page.click("#own button:text-is('candles')")
     page.wait_for_selector("#tracks .candle")
     assert view_state(page) == {"topic": "trades", "by": "symbol", "as": "candles", "one": "INIT"}
-
-
-def test_the_window_readout_follows_the_pointer_and_the_arrow_keys(open_page: Open) -> None:
-    page = open_page("#/stream?topic=trades&by=-")
-    box = get_box(page, "#tracks svg.track")
-    page.mouse.move(box["x"] + box["width"] / 2, box["y"] + 30)
-    page.wait_for_function(
-        "() => /min [\\d.]+ +mean [\\d.]+ +max [\\d.]+.*events/.test(document.querySelector('.readout').textContent)"
-    )
-    page.locator("#tracks svg.track").first.focus()
-    page.keyboard.press("ArrowRight")
-    page.wait_for_function("() => /2026-01-05 .* events/.test(document.querySelector('#said').textContent)")
 
 
 def test_few_events_are_shown_one_by_one(open_page: Open) -> None:
@@ -370,6 +365,14 @@ def test_an_error_of_the_api_is_shown_and_goes_away(page: Page) -> None:
     page.wait_for_selector("#problem", state="hidden")
 
 
+def test_the_other_screens_are_preloaded_unless_the_browser_saves_data(page: Page) -> None:
+    is_loaded = "() => performance.getEntriesByType('resource').some((one) => one.name.endsWith('/load.js'))"
+    refresh_and_wait(page)
+    assert not page.evaluate(is_loaded)
+    page.evaluate("() => { delete navigator.connection.saveData; }")
+    page.wait_for_function(is_loaded)
+
+
 def test_on_a_phone_topics_are_chosen_from_a_list(page: Page) -> None:
     page.set_viewport_size({"width": 400, "height": 800})
     page.get_by_role("combobox", name="Topics").select_option(label="weather · 20")
@@ -377,8 +380,8 @@ def test_on_a_phone_topics_are_chosen_from_a_list(page: Page) -> None:
     assert page.get_by_label("Topics").locator("option:checked").inner_text() == "weather · 20"
 
 
-@pytest.mark.parametrize("width", [1280, 400])
-@pytest.mark.parametrize("scheme", ["light", "dark"])
+@pytest.mark.parametrize("width", sampled([400, 1280], quick_count=1))
+@pytest.mark.parametrize("scheme", sampled(["light", "dark"], quick_count=1))
 def test_nothing_overflows_the_viewport(page: Page, width: int, scheme: str) -> None:
     page.emulate_media(color_scheme="dark" if scheme == "dark" else "light")
     page.set_viewport_size({"width": width, "height": 900})

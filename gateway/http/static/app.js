@@ -259,8 +259,9 @@ async function handleError(error) {
   byId("problem").hidden = isLocked;
 }
 
-/** Preload the other screens after the first one is visible. */
+/** Preload the other screens after the first one is visible, unless the user has chosen to save data. */
 function preloadScreens() {
+  if (navigator.connection?.saveData) return;
   preloadScreens.wait ??= setTimeout(() => Object.values(SCREENS).forEach(({ load }) => load().catch(() => {})), PRELOAD_DELAY_MS);
 }
 
