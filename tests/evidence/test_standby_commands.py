@@ -124,7 +124,8 @@ def test_a_node_of_release_0_4_must_be_upgraded(start):
     old, new = start("old", export_last_release(FORMAT_10_RELEASE)), start("new")
     for primary, standby in ((old, new), (new, old)):
         error = StandbyCommand(primary.http, standby.http).call("run", exit_code=1).stderr
-        assert f"{old.http} uses data format 10" in error
+        assert f"{old.http} uses data format" in error
+        assert "before 0.5" in error
     assert "Upgrade" in StandbyCommand("", old.http).call("promote", "--force", exit_code=1).stderr
 
 
