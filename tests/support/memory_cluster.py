@@ -254,6 +254,9 @@ class MemoryNode:
                 raise NotLeaderError(group.leader)
         return future.result()
 
+    def find_shard_leader(self, shard_id: int) -> int | None:
+        return self.cluster.groups[shard_id].leader
+
     async def catalog_barrier(self) -> None:
         try:
             await self.member(0).read_barrier()
