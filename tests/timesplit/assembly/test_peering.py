@@ -1,9 +1,10 @@
-"""Peer discovery after a restart, without sockets. `tests.simulation` covers it with complete nodes."""
+"""Peer discovery after a restart, and what a node reports to its peers. `tests.simulation` has complete clusters."""
 
 import asyncio
 import logging
 from collections.abc import Mapping
 from pathlib import Path
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from raft.clock import LoopClock
 from raft.configuration import Peer
 from raft.errors import CallRefusedError
+from raft.formats import CURRENT_RELEASE
 from raft.interfaces import NodeId
 from raft.settings import RaftSettings
 from raft.storage.data_directory import open_data_directory, save_cluster
@@ -18,7 +20,9 @@ from raft.transport.bootstrap import NOT_READY, Bootstrapper, BootstrapRpcKind, 
 from raft.transport.handshake import NONCE_BYTES, Handshake, Purpose
 from raft.transport.interfaces import PeerAddress
 from raft.transport.rpc import Peers
+from sharding.cluster.local_shards import LocalShards
 from tests.support.ports import free_ports
+from tests.support.wired_nodes import WiredNodes
 from timesplit.assembly.peering import Peering, _write_peers_file, open_peering
 from timesplit.config.settings import Settings
 
@@ -136,3 +140,20 @@ async def test_the_advertised_peer_host_is_one_that_other_nodes_can_reach(
         peering = await open_peering(settings, opened, RaftSettings(), is_peer_given=True)
         assert peering.advertised_address.host == advertised
         await peering.close()
+
+
+@pytest.mark.real_time
+async def test_a_node_reports_a_forced_format_to_its_peers_before_it_opens_its_shards(tmp_path):
+    """Otherwise an old node that returned meanwhile would make it exit, as if it had been upgraded too early."""
+    async with WiredNodes(tmp_path) as nodes:
+        assembly = await nodes.assemble(1, members=f"1@{nodes.peers[1]}")
+        reported_formats = []
+        open_all = LocalShards.open_all
+
+        async def record_and_open(shards):
+            reported_formats.append(assembly.peering.links.format_in_use)
+            await open_all(shards)
+
+        with patch.object(LocalShards, "open_all", record_and_open):
+            await assembly.start()
+        assert reported_formats[0] == CURRENT_RELEASE.highest
