@@ -118,14 +118,9 @@ class NodeApi(Protocol):
     @property
     def groups(self) -> GroupsApi: ...
     @property
-    def transactions(self) -> TransactionsApi:
-        """The transaction coordinator. Raises CoordinatorNotAvailableError until all nodes support transactions."""
-        ...
-
+    def transactions(self) -> TransactionsApi: ...
     @property
-    def transaction_admin(self) -> TransactionAdminApi:
-        """Transaction administration. Raises CoordinatorNotAvailableError until all nodes support transactions."""
-        ...
+    def transaction_admin(self) -> TransactionAdminApi: ...
 
     def with_topics(self, topics: TopicsApi) -> NodeApi:
         """Return a node with another `topics`, to plan a change. Its other services still see the committed ones."""

@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from uuid import UUID
 
-from msgspec import UNSET, UnsetType
-
 if TYPE_CHECKING:
     from store.model.events import TimeRange
 
@@ -53,7 +51,7 @@ class DiskDescription:
     reserve_bytes: int
     held: Sequence[TopicDiskUsage] = ()
     now_ms: int = 0
-    seal_bytes: int | UnsetType = UNSET
+    seal_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

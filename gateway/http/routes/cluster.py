@@ -234,7 +234,7 @@ def _disk_json(disk: DiskDescription) -> dict[str, object]:
         "total_bytes": disk.total_bytes,
         "free_bytes": disk.free_bytes,
         "reserve_bytes": disk.reserve_bytes,
-        "verdict": explain_state(DiskState(disk.state), disk.free_bytes, disk.reserve_bytes, disk.seal_bytes or 0),
+        "verdict": explain_state(DiskState(disk.state), disk.free_bytes, disk.reserve_bytes, disk.seal_bytes),
         "held": [
             {"topic": one.topic, "kind": one.kind, "why": one.why, "bytes": one.bytes, "kept": one.kept}
             | ({"is_tiered": True} if one.is_tiered else {})
