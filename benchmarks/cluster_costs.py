@@ -13,7 +13,6 @@ from benchmarks.runner.nodes import start_cluster
 from benchmarks.runner.options import option
 from benchmarks.sealing_rate import SCHEMA
 from tests.sharding.cluster.balancing.model import Model
-from tests.support.polling import wait_until
 
 SETTLE_S = 8
 
@@ -22,7 +21,6 @@ def measure_idle(node_count: int, seconds: float) -> tuple[float, float]:
     """Return the mean share of a core that a node uses, and its memory in MiB."""
     with start_cluster(node_count) as cluster:
         first = cluster.nodes[1]
-        wait_until(lambda: first.get_json("/api/v1/cluster")["format"] >= 7, pause_s=0.2)
         first.post_json("/api/v1/topics", {"name": "t", "partitions": 2 * node_count, "schema": SCHEMA})
         time.sleep(SETTLE_S)
         before = mean(cpu_s_by_pid([node.pid]) for node in cluster.running)

@@ -69,7 +69,6 @@ def start_stream(source: Path, node_count: int, split_mib: int) -> Iterator[Proc
     # The sender does not follow a leader that moves.
     with start_cluster(node_count, source=source, balance_delay_ms=3_600_000) as cluster:
         first = cluster.nodes[1]
-        wait_until(lambda: first.get_json("/api/v1/cluster")["format"] >= 7, pause_s=0.2)
         configs = {"split.bytes": str(split_mib << 20)}
         first.post_json(
             "/api/v1/topics", {"name": TOPIC, "partitions": PARTITIONS, "schema": SCHEMA, "configs": configs}

@@ -30,7 +30,6 @@ from tests.support.every_query import (
     QueryChecks,
     make_value,
     pick,
-    until_equal,
 )
 from tests.support.polling import until_true
 from tests.support.ports import consecutive_ports, free_ports
@@ -48,8 +47,6 @@ async def connect(addresses: Sequence[str], kafka: str) -> AsyncIterator[list[Qu
         known = KnownEvents()
         clients = [httpx.AsyncClient(base_url=f"http://{one}", timeout=DEADLINE_S) for one in addresses]
         nodes = [QueryChecks(await stack.enter_async_context(one), at, known) for at, one in enumerate(clients, 1)]
-        for node in nodes:
-            await until_equal(lambda node=node: is_upgraded(node), True)
         # The plain topic comes first, so that it is spread over all shards and not only over those without a stream.
         for name in reversed(TOPICS):
             fields = {"schema": SCHEMA, "aggregates": ["price"], "configs": STREAM_CONFIGS} if name in STREAMS else {}
@@ -59,10 +56,6 @@ async def connect(addresses: Sequence[str], kafka: str) -> AsyncIterator[list[Qu
         await asyncio.gather(*(seal(clients[0], name) for name in STREAMS))
         await asyncio.to_thread(produce, kafka, known, TOPICS, 200)
         yield nodes
-
-
-async def is_upgraded(node: QueryChecks) -> bool:
-    return (await node.request("/cluster")).json()["format"] >= 7
 
 
 async def seal(client: httpx.AsyncClient, name: str) -> None:

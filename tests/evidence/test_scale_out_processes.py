@@ -56,7 +56,6 @@ def start(cluster: ProcessCluster, quotas: ExitStack, *node_ids: int) -> None:
 
 
 def create_stream(node: NodeProcess, configs: dict[str, str]) -> None:
-    wait_until(lambda: node.get_json(f"{API}/cluster")["format"] >= 7, pause_s=0.2)
     topic = {"name": "t", "partitions": PARTITIONS, "schema": {"n": "long"}, "configs": configs}
     node.post_json(f"{API}/topics", topic)
 

@@ -142,7 +142,6 @@ async def query_cluster(folder: Path, size: int = 4) -> AsyncIterator[QueryClust
         # The tests count splits, so none may be merged, however long they take.
         with patch.object(merger, "CHECK_S", 3_600):
             await nodes.start(*range(1, size + 1))
-            await nodes.until(lambda: all(one.node.shard_access.may_use(7) for one in nodes.running), what="format 7")
             yield nodes
     finally:
         await nodes.close()

@@ -14,7 +14,6 @@ from timesplit.assembly.peering import open_peering
 from timesplit.assembly.wiring import NodeAssembly, open_directory, wire_node
 from timesplit.config.settings import Settings
 
-from .polling import until_true
 from .ports import free_ports
 from .settling import until_settled
 
@@ -74,7 +73,6 @@ class WiredNodes:
         node = assembly.node
         if not is_read_only:
             await node.registration.register(NodeAddress(node_id=node_id, host="127.0.0.1", kafka_port=1, http_port=2))
-        await until_true(lambda: node.shard_access.may_use(7), what="the node uses data format 7")
         return node
 
     async def start_cluster(self) -> None:
