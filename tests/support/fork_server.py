@@ -36,6 +36,7 @@ NODE_PROGRAMS = (
     "examples.edge_to_cloud ",
     "tests.support.early_catch_up serve ",
     "tests.support.low_file_limit serve ",
+    "tests.support.script ",
 )
 # The template for each prefix of the arguments after `python -m`. The first match counts.
 PROGRAMS = {

@@ -29,8 +29,8 @@ STOP_DEADLINE_S = 60.0
 DEFAULTS = {"TIMESPLIT_KAFKA": "127.0.0.1:9092", "TIMESPLIT_HTTP": "127.0.0.1:8080"}
 BLOCK = re.compile(r"^```(python|toml|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
-# A `timesplit` command in which the shell would only remove quotes.
-PLAIN_COMMAND = re.compile(r"""timesplit(?:[\w ./:=,@-]|'[^']*'|"[^"$`\\]*")+""")
+# A `timesplit` command or a Python script, in whose line the shell would only remove quotes.
+PLAIN_COMMAND = re.compile(r"""(?:timesplit|python \w+\.py)(?:[\w ./:=,@-]|'[^']*'|"[^"$`\\]*")*""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ def matches_output(expected: Iterable[str], output: str) -> bool:
 def follow(page: Path, folder: Path, *, may_fork: bool = False) -> int:
     """Run a page in `folder` and return its number of commands. A mismatch raises `AssertionError`.
 
-    With `may_fork`, plain `timesplit` commands run without a shell, so that the fork server starts them.
+    With `may_fork`, plain `timesplit` commands and scripts run without a shell, so that the fork server starts them.
     """
     text = page.read_text()
     found = list(dict.fromkeys([*DEFAULTS.values(), *ADDRESS.findall(text)]))
@@ -87,9 +87,7 @@ def follow(page: Path, folder: Path, *, may_fork: bool = False) -> int:
                 if command.line.startswith("export "):
                     environment = _run_export(command.line, folder, environment)
                     continue
-                arguments = ["bash", "-c", command.line]
-                if may_fork and PLAIN_COMMAND.fullmatch(command.line):
-                    arguments = [sys.executable, "-m", *shlex.split(command.line)]
+                arguments = _make_arguments(command.line, may_fork=may_fork)
                 running.enter_context(_run(command, arguments, folder, environment, count))
     return count
 
@@ -105,6 +103,13 @@ def commands(block: str) -> Iterator[Command]:
 
 def _lines(text: str) -> list[str]:
     return [" ".join(line.split()) for line in text.splitlines() if line.strip()]
+
+
+def _make_arguments(line: str, *, may_fork: bool) -> list[str]:
+    if not (may_fork and PLAIN_COMMAND.fullmatch(line)):
+        return ["bash", "-c", line]
+    program, *arguments = shlex.split(line)
+    return [sys.executable, "-m", "tests.support.script" if program == "python" else program, *arguments]
 
 
 def _run_export(line: str, folder: Path, environment: dict[str, str]) -> dict[str, str]:
