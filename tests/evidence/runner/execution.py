@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from .groups import Group, list_files
+from .groups import Group, assign_files
 from .journal import Entry, compute_digests, read_entries, write_entries
 
 OUTCOMES = ("passed", "resumed", "skipped", "failed")
@@ -56,11 +56,12 @@ class GroupRunner:
         self.journals.mkdir(parents=True, exist_ok=True)
         write_entries(journal, passed, "w")
         folder = Path(tempfile.mkdtemp(prefix="evidence-"))
+        owners = assign_files(self.groups, group.marker, self.root / "tests")
         plan = {
             "root": self.root,
             "source": digests.source,
             "pages": digests.pages,
-            "files": list_files(group, self.groups, self.root / "tests"),
+            "files": [file for file, owner in owners.items() if owner == group],
             "passed": {entry.test: entry.counts for entry in passed},
             "journal": journal,
             "report": folder / "report.jsonl",

@@ -236,10 +236,10 @@ def list_searches(first_seed: int) -> Sequence[Group]:
     )
 
 
-def list_files(group: Group, groups: Iterable[Group], tests: Path) -> list[Path]:
-    """Return the test files of a group. Groups with the same marker share no file."""
-    owners = _map_owners(groups, group.marker, tests)
-    return [file for file in sorted(tests.rglob("test_*.py")) if _find_owner(file, owners) == group]
+def assign_files(groups: Iterable[Group], marker: str, tests: Path) -> dict[Path, Group | None]:
+    """Return the group of each test file, among the groups that have this marker."""
+    owners = _map_owners(groups, marker, tests)
+    return {file: _find_owner(file, owners) for file in sorted(tests.rglob("test_*.py"))}
 
 
 def select_interop_groups(changed_files: Sequence[str]) -> list[Group]:

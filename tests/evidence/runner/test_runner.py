@@ -3,6 +3,7 @@
 import re
 import subprocess
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 import yaml
@@ -11,7 +12,7 @@ from tests.evidence.__main__ import ROOT, main, run_groups
 from tests.support.tiers import list_rounds
 
 from .execution import GroupRunner
-from .groups import GROUPS, INTEROP_GROUPS, RELEASE_GROUPS, Group, list_files, list_searches, select_interop_groups
+from .groups import GROUPS, INTEROP_GROUPS, RELEASE_GROUPS, Group, assign_files, list_searches, select_interop_groups
 from .journal import compute_digests, read_entries
 
 TESTS = ROOT / "tests"
@@ -66,8 +67,9 @@ def test_every_test_file_is_in_exactly_one_group():
     groups = [group for group in GROUPS if group.marker == "evidence"]
     paths = [path for group in groups for path in group.paths.split()]
     assert len(paths) == len(set(paths))
-    files = [file for group in groups for file in list_files(group, GROUPS, TESTS)]
-    assert sorted(files) == sorted(TESTS.rglob("test_*.py"))
+    owners = assign_files(GROUPS, "evidence", TESTS)
+    assert set(owners) == set(TESTS.rglob("test_*.py"))
+    assert None not in owners.values()
 
 
 def test_the_paths_and_the_programs_of_every_group_exist():
@@ -130,11 +132,11 @@ def test_a_page_is_source_only_for_a_group_that_reads_all_pages(runner, changed,
 
 def test_a_group_whose_nodes_serve_the_manual_reads_all_pages():
     """The runner cannot see what a node opens."""
-    for group in GROUPS:
-        for file in list_files(group, GROUPS, TESTS) if group.marker == "evidence" else ():
-            text = file.read_text()
-            if re.search(r'["}]/manual\b|name="Manual"', text) and re.search(r"mark\.evidence|sampled\(", text):
-                assert group.reads_all_pages, f"{file} requests the manual."
+    for file, group in assign_files(GROUPS, "evidence", TESTS).items():
+        text = file.read_text()
+        has_evidence = "mark.evidence" in text or "sampled(" in text
+        if has_evidence and not group.reads_all_pages and file != Path(__file__):
+            assert not re.search(r'["}]/manual\b|name="Manual"', text), f"{file} requests the manual."
 
 
 @pytest.mark.parametrize(
