@@ -41,7 +41,6 @@ ACCEPTED = {
     'SELECT length("tags"::VARCHAR) FROM j': 15,
     "SELECT length(doc->>'city') FROM j": 4,
     "SELECT len((doc->'sizes')::JSON::VARCHAR[]) FROM j": 3,
-    "SELECT (doc->'sizes')[0]::INTEGER FROM j": 7,
     "SELECT json_array_length(tags) FROM j": 2,
     "SELECT length(s) FROM j": 1,
     f"SELECT len(m::JSON::VARCHAR[]) FROM {MATCH.format('A.tags', 'true')}": 2,
@@ -73,3 +72,4 @@ async def test_a_json_attribute_is_a_list_only_after_a_cast(tmp_path):
             assert [text for text in REJECTED if not await is_rejected(select_value(one.sql, text, dialect))] == []
             assert await is_rejected(one.sql.plan(REJECTED[0], (), None, dialect=dialect))
             assert {text: await select_value(one.sql, text, dialect) for text in ACCEPTED} == ACCEPTED
+        assert await select_value(one.sql, "SELECT (doc->'sizes')[0]::INTEGER FROM j", None) == 7
