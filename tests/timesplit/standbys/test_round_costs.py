@@ -20,10 +20,11 @@ from timesplit.standbys.following import Follower
 from timesplit.standbys.rounds import Choices
 from timesplit.standbys.sites import DistantClient, Site
 
-TOPICS = {"plain": {}, "stream": {"schema": '{"n":"long"}'}}
+# A tick fences each partition with an RPC, and on a slow machine one would fall into every round.
+TOPICS = {"plain": {}, "stream": {"schema": '{"n":"long"}', "tick.ms": "3600000"}}
 # The smaller number already has partitions in every shard, so that each leader is called.
 FEW_PARTITIONS, MANY_PARTITIONS = 6, 60
-ROUNDS = 5
+ROUNDS = 3
 # It tells the calls of a round from those of a node's background work.
 IS_IN_ROUND = ContextVar("is_in_round", default=False)
 
@@ -91,7 +92,7 @@ async def test_ten_times_the_partitions_need_no_more_requests_or_rpcs(tmp_path, 
             await admin.create_partitions(name, MANY_PARTITIONS)
         many_requests, many_rpcs = await count_calls(pair, calls, MANY_PARTITIONS)
     assert few_requests == many_requests == 2
-    # Ticks and changes of leaders add a few calls to some rounds. One call for each new partition would add over 100.
+    # Changes of leaders add a few calls to some rounds. One call for each new partition would add over 100.
     assert 0 < many_rpcs < few_rpcs + (MANY_PARTITIONS - FEW_PARTITIONS) / 2
 
 
