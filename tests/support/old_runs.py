@@ -11,6 +11,7 @@ from unittest.mock import patch
 import pyarrow as pa
 from msgspec.structs import replace
 
+from sharding.streams.runs.seal_runner import SealRunner
 from store.decoding.faults import split_key
 from store.jobs import run_merge_job
 from store.runs import writer
@@ -54,3 +55,13 @@ def to_format_7(manifest: SplitManifest) -> SplitManifest:
     """Return the manifest without any counts of faults, and without the lists of writers."""
     manifest = to_format_8(manifest)
     return replace(manifest, runs=[replace(run, mistyped=None, writers=None) for run in manifest.runs])
+
+
+def seal_old_runs(monkeypatch, convert):
+    """Make in-process nodes seal runs whose manifests `convert` has turned into those of an earlier format."""
+    merge = SealRunner._merge
+
+    async def merge_and_convert(runner, job):
+        return convert(await merge(runner, job))
+
+    monkeypatch.setattr(SealRunner, "_merge", merge_and_convert)

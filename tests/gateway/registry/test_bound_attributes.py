@@ -6,12 +6,12 @@ from sharding.streams.runs.historic_splits import HistoricSplit
 from store.model.events import ALL_TIME, Record, TimeRange
 from tests.gateway.registry.test_decoding import T0
 from tests.gateway.registry.test_schema_evolution import NEW, OLD, apply_command, create, total
-from tests.query.sql.old_runs import seal_as_format_7
 from tests.sharding.streams.runs.test_tiering import short_pauses, wait_for_storage  # noqa: F401 - a fixture
 from tests.sharding.sync.test_writer_schemas import open_sides
 from tests.support.backup_nodes import backup_nodes
 from tests.support.built_in_registry import RegistryClient, record_schema
 from tests.support.memory_bucket import MemoryBucket
+from tests.support.old_runs import seal_old_runs, to_format_7
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import prefix
 from tests.support.spread_cluster import spread_cluster
@@ -36,7 +36,7 @@ async def seal_each(client, values):
 
 
 async def test_evicted_runs_from_before_format_8_warn_until_the_attribute_is_bound(tmp_path, monkeypatch):
-    seal_as_format_7(monkeypatch)
+    seal_old_runs(monkeypatch, to_format_7)
     # The merger would rewrite the runs before they are evicted.
     monkeypatch.setattr(HistoricSplit, "predates_writers", lambda _: False)
     async with spread_cluster(tmp_path, 1, MemoryBucket().settings()) as nodes:

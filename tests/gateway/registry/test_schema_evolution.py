@@ -21,7 +21,6 @@ from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.queries import AggregateQuery, Function, Measure
 from store.model.schema import Schema
 from tests.gateway.registry.test_decoding import T0, append_final, open_node
-from tests.query.sql.old_runs import seal_as_format_7
 from tests.support.built_in_registry import RegistryClient, record_schema
 from tests.support.node_cluster import node_cluster
 from tests.support.partitions import append_with_retry

@@ -16,11 +16,10 @@ from store.model.schema import Schema
 from store.model.timestamps import NanosecondTime
 from store.runs import reader
 from tests.gateway.test_any_node import serve_http
-from tests.query.sql.old_runs import seal_old_runs
 from tests.query.sql.sources.fields.test_resolver import open_topics
 from tests.query.sql.test_service import REQUESTER, run_query, run_sql_service
 from tests.support.fake_clock import FakeClock
-from tests.support.old_runs import to_format_8
+from tests.support.old_runs import seal_old_runs, to_format_8
 from tests.support.partitions import append_with_retry
 from tests.support.tiers import sampled
 from tests.support.time_node import time_node

@@ -15,9 +15,8 @@ from store.decoding.schema_cache import SchemaCache
 from store.model.events import Record
 from store.model.schema import Schema
 from store.query import mistyped_counter
-from tests.query.sql.old_runs import seal_old_runs
 from tests.query.sql.sources.fields.test_resolver import ORDERS, Registry, open_topics
-from tests.support.old_runs import to_format_7, to_format_8
+from tests.support.old_runs import seal_old_runs, to_format_7, to_format_8
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import avro, prefix, protobuf, trade_file
 from tests.support.view_node import START_MS, SUMS, serve_views, view_node
