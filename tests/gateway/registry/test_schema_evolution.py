@@ -23,6 +23,7 @@ from store.model.schema import Schema
 from tests.gateway.registry.test_decoding import T0, append_final, open_node
 from tests.support.built_in_registry import RegistryClient, record_schema
 from tests.support.node_cluster import node_cluster
+from tests.support.old_runs import seal_old_runs, to_format_7
 from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.registry_fixtures import prefix
@@ -173,7 +174,7 @@ async def test_runs_from_before_format_8_are_rewritten_with_their_writers(tmp_pa
         services, ids = client.node.time, [await client.register("t-value", one) for one in (OLD, NEW)]
         history = services.topics.by_id[topic_id := client.node.topics.get("t").topic_id.bytes].history
         with monkeypatch.context() as before_format_8:
-            seal_as_format_7(before_format_8)
+            seal_old_runs(before_format_8, to_format_7)
             before_format_8.setattr(HistoricSplit, "predates_writers", lambda _: False)
             await append_final(client, prefix(ids[0]) + b"\x02")
             await client.node.streams.get("t").seal()
