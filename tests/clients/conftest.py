@@ -1,4 +1,4 @@
-"""One node process shared by all client tests of a session. Tests that kill a node use `own_node`."""
+"""One node process shared by all client tests. Tests that kill a node use `own_node`."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,7 +10,7 @@ from tests.support.server_process import NodeProcess
 from .kafka_tools import stop_leaked_clients
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     served = NodeProcess(tmp_path_factory.mktemp("node") / "data").start()
     try:

@@ -44,6 +44,8 @@ GROWTH_BYTES_MAX = 64 * MIB
 # This only catches a client that is blocked. tests/evidence/test_bad_input_at_length.py bounds its latency.
 GOOD_WORST_MS = 20_000
 FRAME_DEADLINE_MS = 1_500
+# A plain topic inflates much more than a stream before it rejects a batch, so CI tries only zstd there.
+SLOW_BOMBS = ("a gzip bomb", "a lz4 bomb")
 
 
 @pytest.fixture(scope="module")
@@ -103,8 +105,16 @@ def test_bad_batches_are_rejected_and_counted(bad_node: NodeProcess, topic: str,
     assert_rejected(bad_node, topic, ANY_TOPIC[name])
 
 
-@pytest.mark.parametrize(("topic", "inflated_bytes_max"), [("plain", INFLATED_BYTES_MAX), ("stream", 16 * MIB)])
-@pytest.mark.parametrize("name", MALFORMED_RECORDS)
+@pytest.mark.parametrize(
+    ("name", "topic", "inflated_bytes_max"),
+    [
+        *((name, "stream", 16 * MIB) for name in MALFORMED_RECORDS),
+        *(
+            pytest.param(name, "plain", INFLATED_BYTES_MAX, marks=[pytest.mark.evidence] * (name in SLOW_BOMBS))
+            for name in MALFORMED_RECORDS
+        ),
+    ],
+)
 def test_batches_with_malformed_records_are_rejected(
     bad_node: NodeProcess, topic: str, inflated_bytes_max: int, name: str
 ) -> None:

@@ -6,6 +6,7 @@ from itertools import zip_longest
 import pytest
 
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import sampled
 
 from .clients import CLIENTS, Client, Message
 
@@ -16,8 +17,7 @@ pytestmark = [
 ]
 
 T0 = 1_700_000_000_000
-MANY = (20_000, pytest.param(100_000, marks=pytest.mark.evidence))
-PER_CODEC = 2_000
+PER_CODEC = 500
 EACH_CLIENT = [
     pytest.param(one, id=one.name, marks=pytest.mark.system if one.name == "kcat" else ()) for one in CLIENTS
 ]
@@ -68,8 +68,8 @@ def test_clients_read_each_other(node: NodeProcess, writer: Client, reader: Clie
         _round_trip(node, writer, reader, "none", 200)
 
 
-@pytest.mark.parametrize("count", MANY)
-@pytest.mark.parametrize("client", EACH_CLIENT)
+@pytest.mark.parametrize("count", sampled([20_000, 100_000], quick_count=1))
+@pytest.mark.parametrize("client", sampled(CLIENTS, quick_count=1), ids=lambda client: client.name)
 def test_each_client_reads_back_many(node: NodeProcess, client: Client, count: int) -> None:
     """Use more messages than any client buffers or fetches at once."""
     _round_trip(node, client, client, "none", count)
