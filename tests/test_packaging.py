@@ -326,6 +326,7 @@ def copy_tests_for_the_wheel(clone: Path, target: Path) -> None:
     module_string = re.compile(rf'"(?=(?:{"|".join(map(re.escape, modules))})\b)')
     for path in target.glob("tests/**/*.py"):
         text = layer_import.sub(r"\1timesplit.", path.read_text())
+        text = re.sub(r"^import cep$", "from timesplit import cep", text, flags=re.MULTILINE)
         path.write_text(module_string.sub('"timesplit.', text))
 
 
