@@ -69,7 +69,9 @@ async def _find_cause(sql: SqlService, definition: ViewDefinition) -> str:
 
 
 def _reads_json(definition: ViewDefinition) -> bool:
-    return any("=json" in pin for pins in list_pins(definition).values() for pin in pins.values())
+    """Return whether the query has a `json` attribute, or may make JSON with an arrow, a cast or a function."""
+    has_attribute = any("=json" in pin for pins in list_pins(definition).values() for pin in pins.values())
+    return has_attribute or "->" in definition.text or "json" in definition.text.lower()
 
 
 def _check_escapes(draft: Draft) -> None:

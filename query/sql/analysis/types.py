@@ -155,7 +155,7 @@ class TypeFinder:
     def find_kind(self, value: Value) -> Kind:
         return self.find(value).kind
 
-    def is_json_column(self, column: Column) -> bool:
+    def _is_json_column(self, column: Column) -> bool:
         """Return whether a column of a table is a JSON attribute, field or measure."""
         if column.stored is None:
             return False
@@ -179,7 +179,7 @@ class TypeFinder:
     def _find_column(self, column: Column) -> SqlType:
         if column.stored is not None:
             kind = column.stored.kind
-            if self.is_json_column(column):
+            if self._is_json_column(column):
                 return SqlType(Kind.TEXT, json_columns=(column,))
             if kind is None:
                 return _RECORD_TYPES.get(column.stored.stored, _OTHER)

@@ -1,4 +1,4 @@
-"""Rejects subscripts, `len` and `IN` on JSON columns, which DuckDB would apply to their characters. Pure."""
+"""Rejects subscripts, `len` and `IN` on JSON text, which DuckDB would apply to their characters. Pure."""
 
 from store.errors import InvalidQueryError
 from store.model.schema import AttributeType
@@ -13,10 +13,11 @@ from .draft import Draft
 
 
 def check_subscripts(draft: Draft) -> bool:
-    """Raise InvalidQueryError if a statement uses the text of a JSON attribute or field as a list or an object.
+    """Raise InvalidQueryError if a statement uses JSON text as a list or an object.
 
     Rejected:
         SELECT labels[1] FROM events
+        SELECT len(_value->'labels') FROM events
     """
     measures = {
         (table, fold_name(name))
@@ -24,11 +25,6 @@ def check_subscripts(draft: Draft) -> bool:
         for name, kind in match.plan.columns.items()
         if kind is AttributeType.JSON
     }
-    schemas = [schema for schema in draft.schemas.values() if schema]
-    has_attributes = any(AttributeType.JSON in schema.attributes.values() for schema in schemas)
-    if not has_attributes and not measures:
-        return False
-
     types = TypeFinder(draft.binding, draft.inputs, json_measures=measures)
     for expression in draft.binding.expressions:
         operand = _find_list_operand(expression, draft.binding)
@@ -39,9 +35,7 @@ def check_subscripts(draft: Draft) -> bool:
             raise _make_error(found.json_columns[0], draft)
         # For DuckDB's type JSON, as after `->`, only a plain subscript reads an element.
         if found.is_json and expression.get("type") != "ARRAY_EXTRACT":
-            for column in _list_inputs(operand, draft.binding):
-                if types.is_json_column(column):
-                    raise _make_value_error(column)
+            raise _make_value_error()
     return False
 
 
@@ -58,16 +52,9 @@ def _find_list_operand(expression: Json, binding: Binding) -> Value | None:
     return None
 
 
-def _list_inputs(operand: Value, binding: Binding) -> list[Column]:
-    if not isinstance(operand, Column):
-        return binding.list_inputs(operand)
-    expressions = [origin.expression for origin in operand.list_origins() if origin.expression is not None]
-    return [column for expression in expressions for column in binding.list_inputs(expression)]
-
-
 def _make_error(column: Column, draft: Draft) -> InvalidQueryError:
     if column.stored is None or column.stored.kind is None:  # A measure has no fields of its own.
-        return _make_value_error(column)
+        return _make_value_error()
     name = column.stored.name
     topic = draft.statement.tables[column.table]
     return InvalidQueryError(
@@ -78,8 +65,8 @@ def _make_error(column: Column, draft: Draft) -> InvalidQueryError:
     )
 
 
-def _make_value_error(column: Column) -> InvalidQueryError:
+def _make_value_error() -> InvalidQueryError:
     return InvalidQueryError(
-        f"A value from the column {column.name} is JSON text, so a subscript, IN or len() would apply to its"
-        " characters. For a list, write (value)::JSON::VARCHAR[], and for the text (value)::VARCHAR."
+        "A value is JSON text, so a subscript, IN or len() would apply to its characters. For a list, write"
+        " (value)::JSON::VARCHAR[], for an object json_keys(value), and for the text (value)::VARCHAR."
     )

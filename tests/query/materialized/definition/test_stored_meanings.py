@@ -53,6 +53,7 @@ ESCAPES = Fault("last(_key)::VARCHAR", "K\\xC3\\xB6ln", "Köln", "escapes")
 ROUNDED_TEXT = Fault("max(n) = '6.5'", True, False, "rounds text")
 FAULTS = (
     JSON_LENGTH,
+    Fault("last(len(_value->'s'))", 6, 4, "JSON text", "last(len(_value->>'s'))"),
     ESCAPES,
     ROUNDED_TEXT,
     Fault("least(max(n), '6.5')::DOUBLE", 7, 6.5, "would be rounded", "least(max(n), 6.5)::DOUBLE"),
@@ -68,6 +69,7 @@ RIGHT_EXPRESSIONS = {
     "bool_or(_key = 'Bonn')": False,
     "len(max(tags)::JSON::VARCHAR[])": 2,
     "max(tags->>0)": "red",
+    "max(len(_value->>'s'))": 4,
     "max(n) > 6.5": True,
 }
 
@@ -99,7 +101,7 @@ async def write_second(one, second):
     await one.close_before(1_000 * (second + 1), "j")
 
 
-@pytest.mark.parametrize("fault", sampled(FAULTS, quick_count=5), ids=lambda fault: fault.expression)
+@pytest.mark.parametrize("fault", sampled(FAULTS, quick_count=6), ids=lambda fault: fault.expression)
 async def test_a_view_with_a_wrong_meaning_computes_nothing_until_it_is_replaced(tmp_path, fault):
     current = 'SELECT r FROM "v.__current"'
     async with view_node(tmp_path) as one:

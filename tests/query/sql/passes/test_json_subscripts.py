@@ -73,3 +73,25 @@ async def test_a_json_attribute_is_a_list_only_after_a_cast(tmp_path):
             assert await is_rejected(one.sql.plan(REJECTED[0], (), None, dialect=dialect))
             assert {text: await select_value(one.sql, text, dialect) for text in ACCEPTED} == ACCEPTED
         assert await select_value(one.sql, "SELECT (doc->'sizes')[0]::INTEGER FROM j", None) == 7
+
+
+async def test_json_from_the_value_of_a_topic_without_json_attributes_is_a_list_only_after_a_cast(tmp_path):
+    rejected = (
+        "SELECT len(_value->'tags') FROM j",
+        "SELECT len(json_extract(_value, '$.tags')) FROM j",
+        "SELECT len(_value::JSON->'tags') FROM j",
+        "SELECT contains(_value->'tags', 're') FROM j",
+        "SELECT (_value->'tags')[1:2] FROM j",
+        "SELECT count(*) FROM j WHERE len(_value->'tags') > 2",
+    )
+    accepted = {
+        "SELECT len((_value->'tags')::JSON::VARCHAR[]) FROM j": 2,
+        "SELECT len(json_keys(_value->'doc')) FROM j": 2,
+        "SELECT len((_value->'tags')::VARCHAR) > 2 FROM j": True,
+        "SELECT len(_value->>'s') FROM j": 1,
+    }
+    async with view_node(tmp_path) as one:
+        await one.create_source("j", {"s": "string"})
+        await one.write((0, EVENT), topic="j")
+        assert [text for text in rejected if not await is_rejected(select_value(one.sql, text, None))] == []
+        assert {text: await select_value(one.sql, text, None) for text in accepted} == accepted
