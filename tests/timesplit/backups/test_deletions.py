@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from contextlib import nullcontext
+from functools import partial
 from unittest.mock import AsyncMock
 
 import pytest
@@ -13,6 +14,7 @@ from sharding.erasure.service import ErasureService
 from sharding.services.materialized_views import MaterializedViewStore
 from store.model.events import Record, TimeRange
 from tests.support.backup_nodes import backup_nodes
+from tests.support.every_query import until_equal
 from tests.support.last_release import FORMAT_10_RELEASE, export_last_release
 from tests.support.range_deletions import delete_range
 from tests.support.services import pause_service, paused_service
@@ -90,10 +92,8 @@ async def test_earlier_generations_keep_the_range_and_later_ones_lack_it(tmp_pat
             assert await read(nodes, name) == expected
             assert list_deletions(nodes, name) == ([] if generation == 1 else [(SPAN, (4,))])
             if configs:
-                for topic in "t", name:
-                    await nodes.settle(nodes.node(1).topics.get(topic))
-                in_time_order = ORIGINAL if generation == 1 else await read(nodes, "t.__time")
-                assert await read(nodes, f"{name}.__time") == in_time_order
+                # The corrected record is late, so it appears with the next tick, although no watermark advances.
+                await until_equal(partial(read, nodes, f"{name}.__time"), expected)
         assert not (await nodes.run_command(backup.command, "--verify")).return_value
         assert nodes.warnings == []
 
