@@ -24,11 +24,11 @@ class Tier(NamedTuple):
 
 
 TIERS = (
-    Tier("lint", "make --no-print-directory --keep-going style", budget_loops=1_000),
-    Tier("types", "make --no-print-directory test-types", budget_loops=10_000),
-    Tier("core", "make --no-print-directory core-suite", budget_loops=30_000),
-    Tier("system", "make --no-print-directory system-suite", budget_loops=30_000),
-    Tier("wheel", "make --no-print-directory test-wheel", budget_loops=8_000),
+    Tier("lint", "make --no-print-directory --keep-going style", budget_loops=300),
+    Tier("types", "make --no-print-directory test-types", budget_loops=9_500),
+    Tier("core", "make --no-print-directory core-suite", budget_loops=29_000),
+    Tier("system", "make --no-print-directory system-suite", budget_loops=21_000),
+    Tier("wheel", "make --no-print-directory test-wheel", budget_loops=4_000),
 )
 CALIBRATION_INTERVAL_S = 5
 PR_SET_CHILD_SUBREAPER = 36
