@@ -17,7 +17,6 @@ def check_subscripts(draft: Draft) -> bool:
 
     Rejected:
         SELECT labels[1] FROM events
-        SELECT len(_value->'labels') FROM events
     """
     measures = {
         (table, fold_name(name))
