@@ -144,9 +144,16 @@ def test_a_first_start_on_a_full_disk_loses_nothing_and_succeeds_once_there_is_s
             while file.write(bytes(1 << 20)):
                 pass
 
-        assert "No space left on device" in read_startup_error(node)
+        if stored_format < CURRENT_RELEASE.lowest:
+            assert "No space left on device" in read_startup_error(node)
+        else:
+            # The node can run at this format, so it keeps trying to record the new one.
+            node.spawn()
+            wait_until(lambda: "Cannot record data format" in node.log.read_text(), what="a failed attempt")
         assert persisted_format(node) == stored_format
 
         filler.unlink()
-        assert read_results(node.start()) == expected
-        assert persisted_format(node) == CURRENT_RELEASE.highest
+        if node.process is None:
+            node.spawn()
+        assert read_results(node.wait_ready()) == expected
+        wait_until(lambda: persisted_format(node) == CURRENT_RELEASE.highest, what="the new format is in use")
