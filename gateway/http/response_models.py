@@ -387,8 +387,7 @@ class PreviewAnswer(msgspec.Struct):
     parts. `violation` names the first record that the topic would reject, and the reason. `warnings` names
     content that would not be stored.
 
-    `schema` and `configs` are a proposal for a new topic. `text_numbers` lists its string attributes that hold numbers,
-    and `configs` then has that list as the setting `schema.text.numbers`.
+    `schema` is a proposal for a new topic. `text_numbers` lists its string attributes that hold numbers.
     """
 
     format: str
@@ -409,7 +408,6 @@ class PreviewAnswer(msgspec.Struct):
     part: dict[str, object] | None
     warnings: list[str] = []
     text_numbers: list[str] = []
-    configs: dict[str, str] = {}
 
 
 class StandingAnswer(msgspec.Struct):

@@ -20,7 +20,7 @@ from sharding.api.topics import NewTopic, Topic
 from sharding.services.inserts import BatchOutcome, Duplicate, InsertResult, Inserts, Outcome, Stored, is_rejection
 from sharding.topics.batch_builder import NewRecord
 from sharding.topics.configs import reads_lines
-from sharding.topics.text_numbers import parse_text_numbers
+from sharding.topics.text_numbers import extract_marks, parse_text_numbers
 from store.limits.traceback_cleanup import release_locals_on_error
 from store.model.schema import Schema
 
@@ -198,13 +198,17 @@ class TopicEndpoints:
         check_topic_or_cluster(self._node.access, requester, Operation.CREATE, body.name)
         if body.schema is None and (body.aggregates, body.indexes) != (None, None):
             raise HttpError(400, "`aggregates` and `indexes` require a `schema`.")
-        schema = None if body.schema is None else Schema.of(body.schema, body.aggregates or (), body.indexes or ())
+        configs = {name: setting_text(value) for name, value in body.configs.items()}
+        schema = None
+        if body.schema is not None:
+            declarations, configs = extract_marks(body.schema, configs)
+            schema = Schema.of(declarations, body.aggregates or (), body.indexes or ())
         topic = await self._node.topic_admin.create_topic(
             NewTopic(
                 name=body.name,
                 partitions=body.partitions,
                 replication_factor=body.replication_factor,
-                configs={name: setting_text(value) for name, value in body.configs.items()},
+                configs=configs,
                 schema=schema,
                 should_expand_names=True,
                 first_offsets=body.first_offsets,

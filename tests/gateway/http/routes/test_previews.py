@@ -3,7 +3,6 @@
 import io
 import json
 from decimal import Decimal
-from itertools import product
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -46,23 +45,14 @@ def test_columns_types_and_times_are_proposed() -> None:
         (b"id;place\n1234567890123456789,01;Roof\n1234567890123456789,02;Yard\n", ["id"]),
     ],
 )
-def test_long_numbers_are_proposed_as_strings_with_their_setting(content: bytes, names: list[str]) -> None:
+def test_long_numbers_are_proposed_as_marked_strings(content: bytes, names: list[str]) -> None:
     found = preview(content, time="now").json()
-    assert (found["text_numbers"], found["columns"][0]["type"]) == (names, "string")
-    assert json.loads(found["configs"][TEXT_NUMBERS]) == sorted(names)
-    assert all(found["schema"][name].startswith("string") for name in names)
-    (warning,) = found["warnings"]
-    assert ", ".join(names) in warning
-    assert TEXT_NUMBERS in warning
-    assert preview(content, time="now", text_numbers="true").json() == found | {"warnings": []}
+    assert (found["text_numbers"], found["columns"][0]["type"], found["warnings"]) == (names, "string", [])
+    assert all(found["schema"][name].startswith("string(numeric)") for name in names)
+    assert preview(content, time="now", schema=json.dumps(found["schema"])).json()["schema"] == found["schema"]
 
-
-def test_a_client_that_declines_text_numbers_must_choose_their_types() -> None:
-    content, options = b"id\n18446744073709551615\n9\n", {"time": "now", "text_numbers": "false"}
-    assert_problem(preview(content, **options), 400, "numbers in id")
-    assert preview(content, **options, schema='{"id": "double"}').json()["schema"] == {"id": "double"}
-    plain = preview(b"id\n9\n", **options).json()
-    assert (plain["schema"], plain["configs"], plain["warnings"]) == ({"id": "long"}, {}, [])
+    plain = {name: text.replace("(numeric)", "") for name, text in found["schema"].items()}
+    assert preview(content, time="now", text_numbers="true").json() == found | {"schema": plain}
 
 
 def write_parquet(table: pa.Table) -> bytes:
@@ -71,7 +61,9 @@ def write_parquet(table: pa.Table) -> bytes:
     return content.getvalue()
 
 
-async def test_a_topic_with_the_proposed_schema_keeps_all_digits_even_without_the_setting(tmp_path: Path) -> None:
+async def test_a_topic_with_the_proposed_schema_keeps_all_digits_and_does_not_order_them_as_text(
+    tmp_path: Path,
+) -> None:
     ids = ["18446744073709551615", "18446744073709551614", "9"]
     amounts = ["1234567890123456789.01", "1234567890123456789.02", "9.50"]
     german = "n;place\n" + "".join(f"{one.replace('.', ',')};Roof\n" for one in amounts)
@@ -91,21 +83,22 @@ async def test_a_topic_with_the_proposed_schema_keeps_all_digits_even_without_th
         time_nodes(tmp_path, 1, has_listeners=True) as nodes,
         httpx.AsyncClient(base_url=f"http://{nodes.addresses[1][1]}{API}", timeout=60, trust_env=False) as client,
     ):
-        for index, ((media_type, content, column, expected), has_setting) in enumerate(product(files, (True, False))):
+        for index, (media_type, content, column, expected) in enumerate(files):
             proposal = (await client.post("/preview?time=now", content=content)).json()
             topic = {"name": f"t{index}", "partitions": 1, "schema": proposal["schema"]}
-            if has_setting:
-                topic["configs"] = proposal["configs"]
             (await client.post("/topics", json=topic)).raise_for_status()
 
             path, headers = f"/topics/t{index}", {"Content-Type": media_type}
             (await client.post(f"{path}/records?time=now", content=content, headers=headers)).raise_for_status()
             rows = (await client.get(f"{path}/events?format=json&strict=true")).json()["rows"]
-            values = [row[column] for row in rows]
-            if not has_setting:
-                # Only the setting makes an upload change the file's decimal mark.
-                values = [one.replace(",", ".") for one in values]
-            assert values == expected, (content, proposal["schema"], has_setting)
+            assert [row[column] for row in rows] == expected, (content, proposal["schema"])
+
+            configs = (await client.get(path)).json()["configs"]
+            assert json.loads(configs[TEXT_NUMBERS]) == [column]
+
+        query = {"where": "n > 10", "format": "json"}
+        rows = (await client.get("/topics/t0/events", params=query)).json()["rows"]
+        assert [row["n"] for row in rows] == ids[:2]
 
 
 def test_ambiguities_are_returned_with_their_options() -> None:
