@@ -23,6 +23,7 @@ from store.model.events import Record
 from store.records.batches import decode_records
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import sampled
 from timesplit import connect
 from timesplit.cli import main
 from timesplit.clients.kafka import KafkaCluster
@@ -31,6 +32,7 @@ from timesplit.clients.node_client import NodeClient, make_path
 from timesplit.clients.producer import PartitionProducer
 from timesplit.commands.produce import LineProducer
 from timesplit.loader import lateness, validation
+from timesplit.loader.journal import make_attempt
 
 pytestmark = pytest.mark.clients
 
@@ -459,6 +461,30 @@ def test_a_second_attempt_with_corrected_files_stores_no_row_twice(node, timespl
     assert json.loads(done.out)["stored_before"] == before, done.err
     assert numbers(node, half_loaded) == [0, *range(21)]
     assert not any(half_loaded in str(group) for group in node.get_json("/api/v1/groups")["groups"])
+
+
+FIRST_JOURNAL_FIELDS = ("producer", "epoch", "count", "options")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    sampled([FIRST_JOURNAL_FIELDS, (*FIRST_JOURNAL_FIELDS, "start", "sources", "is_by_content")], quick_count=1),
+)
+def test_a_load_that_an_earlier_release_began_stores_no_row_twice(node, timesplit, tmp_path, half_loaded, fields):
+    files = [tmp_path / "a.csv", tmp_path / "b.csv"]
+    group = make_attempt(node.get_json(f"/api/v1/topics/{half_loaded}")["topic_id"], files, "").group
+    with KafkaCluster(Servers([node.kafka])) as kafka:
+        commits = []
+        for commit in kafka.fetch_commits(group):
+            metadata = json.loads(commit.metadata)
+            commits.append(commit._replace(metadata=json.dumps({name: metadata[name] for name in fields})))
+        assert len(commits) == 2
+        assert not kafka.commit(group, commits)
+    write(files[1], *ROWS[10:], (T0 + 20, "k0", 20))
+
+    done = timesplit("load", half_loaded, *files, "--key", "key")
+
+    assert (done.code, numbers(node, half_loaded)) == (0, [0, *range(21)]), done.err
 
 
 def test_corrected_files_wait_for_the_coordinator_of_their_unfinished_load(

@@ -5,6 +5,7 @@ import pytest
 from query.materialized.errors import BlockedError
 from sharding.access.interfaces import Mechanism, Operation
 from sharding.access.users import derive_credential
+from sharding.cluster.access_commands import RemoveCredential
 from tests.query.materialized.test_service import ADMIN, ANN, BOB, wait_for_error
 from tests.sharding.access.samples import acl
 from tests.support.view_node import view_node
@@ -40,6 +41,20 @@ async def test_only_the_removal_of_its_owner_stops_a_view_until_it_is_replaced(t
         await one.define(QUERY, "v", BOB)
         await one.catch_up()
         assert (await one.rows(), await one.list_problems()) == ([(1, 1), (2, 2)], [])
+
+
+async def test_a_removal_that_release_0_2_has_logged_stops_no_view_when_it_is_replayed(tmp_path):
+    mechanism = Mechanism.SCRAM_SHA_256
+    async with view_node(tmp_path) as one:
+        await one.node.access.set_credential("ann", mechanism, derive_credential("secret", mechanism, bytes(16)))
+        await one.define(QUERY, "v", ANN)
+        await one.node.access._change(RemoveCredential("ann", mechanism))
+    async with view_node(tmp_path, one.time.clock) as one:
+        assert one.node.access.find_credential("ann", mechanism) is None
+        await one.write((1, 1))
+        await one.close_before(2)
+        await one.catch_up()
+        assert await one.rows() == [(1, 1)]
 
 
 async def test_a_running_view_stops_when_its_owner_is_removed(tmp_path):
