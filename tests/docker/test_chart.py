@@ -31,7 +31,7 @@ SECURE = {"bootstrap": False, "tls": {"secret": "tls"}, "admin": {"secret": "adm
 BILLING = {"namespaceSelector": {"matchLabels": {"team": "billing"}}}
 OFFICE = {"ipBlock": {"cidr": "192.0.2.0/24"}}
 BACKUP = {"schedule": "0 * * * *", "url": "s3://backups/events", "arguments": ["--keep", "30d"]}
-# The values that an installation lacks if it began with the chart of 0.4, and was upgraded with `--reuse-values` ever since.
+# An installation lacks these values if it began with the chart of 0.4, and its upgrades used `--reuse-values`.
 NEWER_VALUES = (
     "image.pullPolicy",
     "priorityClassName",
