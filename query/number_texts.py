@@ -16,9 +16,11 @@ def count_digits(text: str) -> tuple[int, int]:
     return len(whole), len(fraction.rstrip("0"))
 
 
-def choose_cast(example: str | None) -> str:
-    """Return a type that holds a number exactly, if there is one, with room for longer numbers on both sides."""
-    whole, scale = count_digits(example or "")
+def choose_cast(*examples: str | None) -> str:
+    """Return a type that holds these numbers exactly, if there is one, with room for longer ones on both sides."""
+    digit_counts = [count_digits(example or "") for example in examples]
+    whole = max(whole for whole, _ in digit_counts)
+    scale = max(scale for _, scale in digit_counts)
     if (spare := DECIMAL_DIGITS_MAX - whole - scale) < 0:
         return "DOUBLE" if scale else "BIGNUM"
     return "DOUBLE" if whole + scale <= EXACT_DIGITS_MAX else f"DECIMAL({DECIMAL_DIGITS_MAX}, {scale + spare // 2})"

@@ -173,10 +173,9 @@ class OrderCheck:
         examples = [field.longest or "" for field in self.fields]
         if self.attributes:
             examples += await executor.run(
-                lambda connection: [_check_numbers(connection, one) for one in sorted(self.attributes)]
+                lambda connection: [text for one in sorted(self.attributes) for text in _check_numbers(connection, one)]
             )
-        longest = max(examples, key=len)
-        number_type = choose_cast(longest)
+        number_type = choose_cast(*examples)
         subject = f"The values of {' and '.join(names)} are text"
         remedy = _format_remedy(names, number_type)
 
@@ -310,24 +309,27 @@ class OrderCheck:
         return is_null_parameter or operand.get("literal") == NULL["literal"]
 
 
-def _check_numbers(connection: SqlConnection, attribute: _Attribute) -> str:
-    """Return the longest number in a column of a table that the statement has defined.
+def _check_numbers(connection: SqlConnection, attribute: _Attribute) -> list[str]:
+    """Return the longest and the largest number in a column of a table that the statement has defined.
 
     Raises InvalidQueryError if a value is not a number, because both runs would order that value as text.
     """
     table, column = map(quote_name, attribute)
     longest = f"arg_max({column}, length({column})) FILTER (regexp_matches({column}, ?))"
+    largest = f"arg_max({column}, abs(TRY_CAST({column} AS DOUBLE)))"
     has_other = f"bool_or({column} IS NOT NULL AND isfinite(TRY_CAST({column} AS DOUBLE)) IS NOT TRUE)"
-    query = f"SELECT {longest} AS longest, {has_other} AS has_other FROM {table}"  # noqa: S608 - all are quoted
+    items = f"{longest} AS longest, {largest} AS largest, {has_other} AS has_other"
+    query = f"SELECT {items} FROM {table}"  # noqa: S608 - all are quoted
     [found] = connection.query(query, [NUMBER]).read_all().to_pylist()
+    examples = [found["longest"] or "", found["largest"] or ""]
     if found["has_other"]:
         _, name = attribute
-        remedy = _format_remedy([name], choose_cast(found["longest"]))
+        remedy = _format_remedy([name], choose_cast(*examples))
         raise InvalidQueryError(
             f"The attribute {name} holds numbers in text, but some of its values are not numbers in SQL's spelling, so"
             f" their order is unknown. TRY_CAST makes those null. {remedy}"
         )
-    return found["longest"] or ""
+    return examples
 
 
 def _format_remedy(names: Sequence[str], number_type: str) -> str:

@@ -65,12 +65,17 @@ _HINTS: Final = (
         re.compile(
             rf"Binder Error: No function matches [^']*'(?:{_ARITHMETIC})"
             rf"\((?:{_NUMBER}, )?VARCHAR(?:, (?:VARCHAR|{_NUMBER}))?\)"
+            rf"|Binder Error: Cannot (?:compare|mix) values of type VARCHAR and (?:type )?{_NUMBER} "
         ),
         'Quoted numbers, such as "9.50", are text. To compute with them, add a cast, as in sum(price::DOUBLE).',
     ),
     (
         re.compile(r"Binder Error: UNNEST\(\) can only be applied to .* not (?:VARCHAR|JSON)"),
         "A list in a record is JSON text. Convert it first, as in unnest(tags::JSON::VARCHAR[]).",
+    ),
+    (
+        re.compile(r"Binder Error: No function matches [^']*'(?:(?:list|array)_\w+|@>|&&)\((?:VARCHAR|JSON)[,)]"),
+        "A list in a record is JSON text. Convert it first, as in list_contains(tags::JSON::VARCHAR[], 'red').",
     ),
     (
         re.compile(r"Invalid Input Error: Malformed JSON"),

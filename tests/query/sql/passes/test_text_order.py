@@ -8,6 +8,7 @@ from query.sql.engine.executor import StatementExecutor
 from query.sql.engine.worker_messages import BATCH_ROWS
 from query.sql.passes.text_order import OrderCheck
 from sharding.errors import TimedOutError
+from sharding.topics.text_numbers import mark_text_numbers
 from store.errors import InvalidQueryError
 from store.model.schema import Schema
 from tests.query.sql.sources.fields.test_resolver import Topics, open_topics
@@ -178,6 +179,19 @@ async def test_an_ambiguous_order_fails_with_a_cast_for_each_meaning(tmp_path, s
         assert result.to_pylist() == [{"max(rate)": "0.15"}]
         result = await run_query(topics.sql, "SELECT price FROM t WHERE price LIKE ? ORDER BY 1 LIMIT ?", ["1%", 1])
         assert result.to_pylist() == [{"price": "10.25"}]
+
+
+async def test_the_advised_cast_holds_the_largest_number_beside_the_longest_fraction(tmp_path):
+    numbers = ["18446744073709551615", "10.000000000000000001", "9.5", "7"]
+    async with open_topics(tmp_path) as topics:
+        options = {"schema": Schema.of({"v": "string"}), "configs": mark_text_numbers(["v"])}
+        await topics.produce("t", [{"v": one} for one in numbers], **options)
+        with pytest.raises(InvalidQueryError, match="different result") as raised:
+            await topics.rows("SELECT max(v) FROM t")
+        cast = re.findall(r"TRY_CAST\(.*?\)\)", str(raised.value))[0]
+        assert await topics.rows(f"SELECT count({cast}), max_by(v, {cast}) FROM t") == [(4, numbers[0])]
+        with pytest.raises(InvalidQueryError, match="add a cast"):
+            await topics.rows("SELECT v FROM t WHERE v > 10")
 
 
 async def test_text_functions_pass_on_the_ambiguity_until_their_result_is_cast(tmp_path):
