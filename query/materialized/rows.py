@@ -7,6 +7,7 @@ from collections.abc import Container, Iterator, Sequence
 from datetime import UTC
 from typing import Any, Final, NamedTuple
 
+import msgspec
 import numpy as np
 import orjson
 import pyarrow as pa
@@ -191,11 +192,25 @@ def _convert(name: str, column: "pa.Array[Any]", kind: AttributeType) -> "pa.Arr
         converted = column.cast(_ARROW_TYPES[kind])
     except pa.ArrowInvalid as error:
         raise InvalidQueryError(f"A value of the column {name!r} does not fit the type {kind}: {error}.") from error
+    if kind is AttributeType.JSON:
+        _check_json(name, converted)
     if kind.time_unit is not None and converted.null_count < len(converted):
         extremes = pc.min_max(converted.cast(pa.int64())).as_py().values()
         if not all(one in _TIME_RANGES[kind.time_unit] for one in extremes):
             raise InvalidQueryError(f"A time in the column {name!r} is outside the years 1 to 9999.")
     return converted
+
+
+def _check_json(name: str, column: "pa.Array[Any]") -> None:
+    """Raise InvalidQueryError for text that would make its whole record unreadable. DuckDB's JSON can have NaN."""
+    decoder = msgspec.json.Decoder(msgspec.Raw)
+    try:
+        for text in filter(None, column.to_pylist()):
+            decoder.decode(text)
+    except msgspec.DecodeError as error:
+        raise InvalidQueryError(
+            f"A value of the column {name!r} is not valid JSON, such as NaN ({error}). Replace it with null."
+        ) from error
 
 
 def _encode_values(column: "pa.Array[Any]") -> Iterator[bytes]:

@@ -152,13 +152,21 @@ def _make_plain_call(name: str, arguments: Sequence[ExpressionTree]) -> Function
             raise InvalidQueryError(
                 f"{name}() needs {parameter.label}, but {describe_operand(argument)} has the type {argument.kind}."
             )
-    if name in {"length", "contains"} and arguments[0].kind is AttributeType.JSON:
+    document = _find_json(arguments[0]) if name in {"length", "contains"} else None
+    if document is not None:
         raise InvalidQueryError(
-            f"{name}() would apply to the characters of {describe_operand(arguments[0])}, which is JSON text."
+            f"{name}() would apply to the characters of {describe_operand(document)}, which is JSON text."
             f" {JSON_ADVICE} For the text, write CAST(value AS VARCHAR)."
         )
     kind = result or (_DOUBLE if any(one.kind is _DOUBLE for one in arguments) else _LONG)
     return FunctionCall(name, arguments, kind, compute)
+
+
+def _find_json(tree: ExpressionTree) -> ExpressionTree | None:
+    """Return the JSON whose value an expression may have, as in `coalesce(tags, '[]')`."""
+    if isinstance(tree, Conditional):
+        return next(filter(None, map(_find_json, tree.operands)), None)
+    return tree if tree.kind is AttributeType.JSON else None
 
 
 def _check_count(name: str, arguments: Sequence[ExpressionTree], count_min: int, count_max: int) -> None:

@@ -10,6 +10,7 @@ from sharding.api.materialized import QueryKind, StepQuery, TimeGrid
 from store.errors import InvalidQueryError
 from store.model.fields import AttributeType
 
+from ...sql.analysis.types import TypeFinder
 from ...sql.binding.bindings import Binding, Column, Relation, Source
 from ...sql.binding.table_names import LATEST_SUFFIX
 from ...sql.binding.tables import TopicColumn
@@ -102,6 +103,7 @@ def rewrite_query(
         windows = WindowKeys(scope, constants, window, table).find_window(items, groups, partitions)
     else:
         windows = ViewWindow(_find_event_time(items, scope), TimeGrid(), lookback_ms=0, shifts_ms={}, added=None)
+    json_columns = _find_json_columns(items, scope, draft)
     if windows.added is not None:
         items.append(windows.added)
     has_window_syntax = draft.statement.has_window_tables or bool(partitions) or windows.added is not None
@@ -125,9 +127,18 @@ def rewrite_query(
         break_window_ties(_list_window_calls(select), tie_keys, draft.binding)
     _rename_table(stream, source if clause is None else PATTERN_TABLE)
     add_placeholders(stream, query, names)
-    copied = ((one.name, find_column(one.expression, scope)) for one in items)
-    json_columns = frozenset(name for name, one in copied if one and one.kind is AttributeType.JSON)
     return RewrittenQuery(query, names, json_columns, lookups)
+
+
+def _find_json_columns(items: Sequence[SelectItem], scope: Scope, draft: Draft) -> frozenset[str]:
+    """Return the columns that are JSON. The result's Arrow type shows them as text."""
+    types = TypeFinder(draft.binding, draft.inputs)
+    names = set[str]()
+    for item in items:
+        copied = find_column(item.expression, scope)  # The binding lacks the items that a star stands for.
+        if (copied and copied.kind is AttributeType.JSON) or types.is_always_json(item.expression):
+            names.add(item.name)
+    return frozenset(names)
 
 
 def _make_scope(source: str, stream: Source, clause: MatchClause | None, binding: Binding) -> Scope:

@@ -108,6 +108,7 @@ class Trait(Flag):
     NAMES_ARGUMENTS = auto()
     """Its result contains the SQL text of each argument that has no name."""
     TEXT_RESULT = auto()
+    JSON_RESULT = auto()
     BYTES_RESULT = auto()
     COUNT_RESULT = auto()
     LIST_RESULT = auto()
@@ -188,7 +189,7 @@ FUNCTIONS: Final = (
         "bit_and bit_or bit_xor bool_and bool_or count_if=countif",
         Trait.AGGREGATE | Trait.MERGEABLE | Trait.SKIPS_NULLS,
     ),
-    Function("json_group_array json_group_object", Trait.AGGREGATE | Trait.SERIALIZES),
+    Function("json_group_array json_group_object", Trait.AGGREGATE | Trait.SERIALIZES | Trait.JSON_RESULT),
     Function("geomean kurtosis mad skewness", Trait.AGGREGATE | Trait.SKIPS_NULLS),
     # Choices and window functions.
     Function("if", Trait.ANY_TYPE, Flow.RETURNS, Sources.AFTER_FIRST),
@@ -320,7 +321,7 @@ FUNCTIONS: Final = (
         sources=Sources.ALL,
     ),
     Function("typeof", Trait.ANY_TYPE),
-    Function("to_json", Trait.ANY_TYPE | Trait.SERIALIZES),
+    Function("to_json", Trait.ANY_TYPE | Trait.SERIALIZES | Trait.JSON_RESULT),
     Function(
         "fill list_histogram parse_dirname parse_dirpath parse_duckdb_log_message parse_filename"
         " parse_formatted_bytes parse_ident parse_path repeat",
@@ -340,7 +341,8 @@ FUNCTIONS: Final = (
         Trait.SEARCHES,
     ),
     Function("contains", Trait.SEARCHES | Trait.LIST_OR_TEXT | Trait.READS_SPELLING | Trait.STRICT),
-    Function("array_to_json json_array json_object json_quote row_to_json", Trait.SERIALIZES),
+    Function("array_to_json json_array json_object json_quote row_to_json", Trait.SERIALIZES | Trait.JSON_RESULT),
+    Function("json json_merge_patch", Trait.JSON_RESULT),
     Function(
         "convert_to hash initcap postgres_matches quote_ident quote_literal quote_nullable struct_contains=struct_has"
         " struct_keys struct_position=struct_indexof to_date",

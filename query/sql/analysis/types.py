@@ -21,7 +21,7 @@ from ..syntax.constant_times import StatementInputs, get_arguments, get_cast_typ
 from ..syntax.expressions import get_function, get_integer, get_string, list_alike
 from ..syntax.syntax_tree import Json, fold_name, get_node, get_nodes, get_strings, get_text, walk
 from .functions import Flow, Function, Trait, get_row
-from .lineage import TEXT_TYPES, Value, list_operands
+from .lineage import TEXT_TYPES, Value, iter_values, list_operands
 
 
 class Kind(Enum):
@@ -62,6 +62,7 @@ class SqlType:
 _BLOB: Final = SqlType(Kind.BLOB)
 _TEXT: Final = SqlType(Kind.TEXT)
 _JSON: Final = SqlType(Kind.TEXT, is_json=True)
+_JSON_LIST: Final = SqlType(Kind.LIST, _JSON)
 _NULL: Final = SqlType(Kind.NULL)
 _OTHER: Final = SqlType(Kind.OTHER)
 _LONG: Final = SqlType(Kind.OTHER, number_type=AttributeType.LONG)
@@ -78,7 +79,12 @@ _CAST_KINDS: Final = {
     **dict.fromkeys(("BINARY", "BLOB", "BYTEA", "VARBINARY"), Kind.BLOB),
 }
 _PLANNED_KINDS: Final = {kind.value: kind for kind in (Kind.BLOB, Kind.TEXT, Kind.LIST, Kind.NULL)}
-_RESULTS: Final = {Trait.TEXT_RESULT: _TEXT, Trait.BYTES_RESULT: _BLOB, Trait.COUNT_RESULT: _OTHER}
+_RESULTS: Final = {
+    Trait.TEXT_RESULT: _TEXT,
+    Trait.JSON_RESULT: _JSON,
+    Trait.BYTES_RESULT: _BLOB,
+    Trait.COUNT_RESULT: _OTHER,
+}
 
 
 @lru_cache(maxsize=256)
@@ -155,12 +161,27 @@ class TypeFinder:
     def find_kind(self, value: Value) -> Kind:
         return self.find(value).kind
 
+    def is_always_json(self, value: Value) -> bool:
+        """Return whether a value is JSON in every row, as `last(tags)` is, but not `coalesce(tags, name)`."""
+        found = self.find(value)
+        if found.is_json or not found.json_columns:
+            return found.is_json
+        origins = map(self.find, iter_values([value], self._binding))
+        return all(origin.json_columns or origin.kind in {Kind.NULL, Kind.LITERAL} for origin in origins)
+
     def _is_json_column(self, column: Column) -> bool:
         """Return whether a column of a table is a JSON attribute, field or measure."""
         if column.stored is None:
             return False
         is_measure = (column.table, fold_name(column.stored.name)) in self._json_measures
         return is_measure or column.stored.kind is AttributeType.JSON
+
+    def _is_json_element(self, column: Column) -> bool:
+        """Return whether a column is the `value` of `json_each` or `json_tree`, which the binder does not trace."""
+        if column.expression is not None or column.table or fold_name(column.name) != "value":
+            return False
+        calls = (get_node(source.node, "function") for query in self._binding.queries for source in query.sources)
+        return any(get_function(call) in {"json_each", "json_tree"} for call in calls)
 
     def may_be_record_bytes(self, value: Json) -> bool:
         """Return whether an expression may be a BLOB that is computed from a key, a value or a header."""
@@ -186,6 +207,8 @@ class TypeFinder:
             return _TEXT if kind.is_text else _NUMBERS.get(kind, _OTHER)
         if column.inputs:
             return _unite([self.find(origin) for origin in column.list_origins()])
+        if self._is_json_element(column):
+            return _JSON
         if column.expression is None:
             return _RECORD_TYPES.get(fold_name(column.name), _UNKNOWN) if column.table else _UNKNOWN
         computed = self.find(column.expression)
@@ -213,6 +236,8 @@ class TypeFinder:
         """Derive the type of a struct's member, as in `header.key`, or of a lambda's parameter."""
         path = get_strings(node, "column_names")
         receiver = self._binding.receivers.get(id(node))
+        if receiver is not None and self.find(receiver).is_json:
+            return _JSON
         if receiver is not None:
             is_direct_member = len(path) > 1 and fold_name(path[-2]) == fold_name(receiver.name)
             return _extract(self.find(receiver), path[-1]) if is_direct_member else _UNKNOWN
@@ -227,7 +252,7 @@ class TypeFinder:
             return _find_member_type(get_node(node, "expr"))
         children = get_nodes(node, "children")
         match node["type"]:
-            case "ARRAY_EXTRACT" if self.find(children[0]).is_json:
+            case "ARRAY_EXTRACT" | "STRUCT_EXTRACT" if self.find(children[0]).is_json:
                 return _find_member_type(children[1])
             case "ARRAY_EXTRACT" | "STRUCT_EXTRACT":
                 return _extract(self.find(children[0]), get_string(children[1]))
@@ -331,7 +356,8 @@ def _find_member_type(path: Value) -> SqlType:
     text = get_string(path)
     if text is None:
         return _UNKNOWN if get_integer(path) is None else _JSON
-    return _UNKNOWN if "*" in text or ".." in text else _JSON
+    is_path = text.startswith("$")
+    return _JSON_LIST if is_path and ("*" in text or ".." in text) else _JSON
 
 
 def _find_literal_type(constant: Json) -> SqlType:
@@ -341,9 +367,12 @@ def _find_literal_type(constant: Json) -> SqlType:
 
 
 def _find_cast_type(expression: Json) -> SqlType:
-    name = get_text(get_node(expression, "type_expr"), "type_name").upper()
-    if name == "JSON":
+    names = [get_text(node, "type_name").upper() for node in walk(get_node(expression, "type_expr"))]
+    names = [name for name in names if name]
+    if names == ["JSON"]:
         return _JSON
+    if names == ["LIST", "JSON"]:
+        return _JSON_LIST
     is_double = get_cast_type(expression) == "DOUBLE"
     return _DOUBLE if is_double else SqlType(get_cast_target(expression))
 

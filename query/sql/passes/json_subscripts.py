@@ -59,13 +59,14 @@ def _make_error(column: Column, draft: Draft) -> InvalidQueryError:
     return InvalidQueryError(
         f"The column {name} of topic {topic!r} is JSON text, so a subscript, IN or len() would apply to its characters."
         f" For a member, write {name}.member, and for an element {quote_name(f'{name}[0]')}. For a list, write"
-        f" {quote_name(name)}::JSON::VARCHAR[], and for the text {quote_name(name)}::VARCHAR. After IN, a list has"
-        " no parentheses."
+        f" {quote_name(name)}::JSON::VARCHAR[], or DOUBLE[] if it has numbers. After IN, a list has no parentheses. For"
+        f" the names in an object, write json_keys({quote_name(name)}), and for the text {quote_name(name)}::VARCHAR."
     )
 
 
 def _make_value_error() -> InvalidQueryError:
     return InvalidQueryError(
         "A value is JSON text, so a subscript, IN or len() would apply to its characters. For a list, write"
-        " (value)::JSON::VARCHAR[], for an object json_keys(value), and for the text (value)::VARCHAR."
+        " CAST((value)::JSON AS VARCHAR[]), or DOUBLE[] if it has numbers. For the names in an object, write"
+        " json_keys(value), and for the text (value)::VARCHAR."
     )

@@ -1,6 +1,7 @@
 """`len`, `IN` and subscripts never read the characters of a JSON attribute, and the casts that the error names work."""
 
 import pyarrow as pa
+import pytest
 
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
 from store.errors import InvalidQueryError
@@ -27,6 +28,15 @@ REJECTED = (
     "SELECT len((doc::JSON)['sizes']) FROM j",
     "SELECT len(doc->'sizes') FROM j",
     "SELECT len(x) FROM (SELECT json_extract(doc, '$.sizes') AS x FROM j)",
+    "SELECT len(json(tags)) FROM j",
+    "SELECT len(json_group_array(s)) FROM j",
+    "SELECT len(to_json([s])) FROM j",
+    "SELECT len((doc::JSON).sizes) FROM j",
+    "SELECT len(v.tags) FROM (SELECT _value::JSON AS v FROM j)",
+    "SELECT max(len(e.value)) FROM j, json_each(doc) AS e",
+    "SELECT max(len(x)) FROM (SELECT unnest(doc->'$.sizes[*]') AS x FROM j)",
+    "SELECT max(len(x)) FROM (SELECT unnest(tags::JSON::JSON[]) AS x FROM j)",
+    f"SELECT m FROM {MATCH.format("length(coalesce(A.tags, '[]'))", 'true')}",
     f"SELECT len(m) FROM {MATCH.format('A.tags', 'true')}",
     f"SELECT m FROM {MATCH.format('length(A.tags)', 'true')}",
     f"SELECT m FROM {MATCH.format('A.s', "contains(A.tags, 'red')")}",
@@ -43,6 +53,9 @@ ACCEPTED = {
     "SELECT len((doc->'sizes')::JSON::VARCHAR[]) FROM j": 3,
     "SELECT json_array_length(tags) FROM j": 2,
     "SELECT length(s) FROM j": 1,
+    "SELECT 8 IN CAST((doc->'sizes')::JSON AS DOUBLE[]) FROM j": True,
+    "SELECT len(json_keys(doc)) FROM j": 2,
+    "SELECT len(tags::JSON::JSON[]) FROM j": 2,
     f"SELECT len(m::JSON::VARCHAR[]) FROM {MATCH.format('A.tags', 'true')}": 2,
     f"SELECT m FROM {MATCH.format('length(CAST(A.tags AS VARCHAR)) + char_length(A.tags)', 'true')}": 30,
 }
@@ -73,6 +86,41 @@ async def test_a_json_attribute_is_a_list_only_after_a_cast(tmp_path):
             assert await is_rejected(one.sql.plan(REJECTED[0], (), None, dialect=dialect))
             assert {text: await select_value(one.sql, text, dialect) for text in ACCEPTED} == ACCEPTED
         assert await select_value(one.sql, "SELECT (doc->'sizes')[0]::INTEGER FROM j", None) == 7
+        assert await select_value(one.sql, "SELECT len(doc->'$.sizes[*]') FROM j", None) == 3
+        for call in ("array_length(tags)", "list_contains(tags, 'red')"):
+            with pytest.raises(InvalidQueryError, match=r"tags::JSON::VARCHAR\[\]"):
+                await select_value(one.sql, f"SELECT {call} FROM j", None)
+
+
+async def test_a_materialized_view_keeps_computed_json_as_json(tmp_path):
+    columns = {
+        "last(tags)": "json",
+        "last(coalesce(tags, '[]'))": "json",
+        "first(doc->'sizes')": "json",
+        "to_json(list(s))": "json",
+        "last(tags)::VARCHAR": "string",
+        "last(coalesce(tags, s))": "string",
+    }
+    items = ", ".join(f"{text} AS c{number}" for number, text in enumerate(columns))
+    query = "SELECT date_trunc('second', _ts) AS second, {} FROM j GROUP BY 1"
+    types = ["timestamp(us)", *columns.values()]
+    async with view_node(tmp_path) as one:
+        await one.create_source("j", {"s": "string", "tags": "json", "doc": "json"})
+        await one.define(query.format(items))
+        await one.define(query.format("to_json([sum(s::DOUBLE)]) AS c"), "infinite")
+        await one.write((0, EVENT | {"s": "inf"}), topic="j")
+        await one.close_before(10_000, topic="j")
+        await one.catch_up()
+
+        assert [*one.node.topics.get("v").schema.attributes.values()] == types
+        assert await is_rejected(select_value(one.sql, "SELECT len(c0) FROM v", None))
+        lengths = " + ".join(f"len(c{number}::JSON::VARCHAR[])" for number in range(4))
+        assert await select_value(one.sql, f"SELECT {lengths} FROM v", None) == 2 + 2 + 3 + 1
+        with pytest.raises(InvalidQueryError, match="not valid JSON"):
+            await one.catch_up("infinite")
+
+        await one.define(query.format(items.replace("::VARCHAR", "")))
+        assert [*one.node.topics.get("v").schema.attributes.values()] == types
 
 
 async def test_json_from_the_value_of_a_topic_without_json_attributes_is_a_list_only_after_a_cast(tmp_path):
