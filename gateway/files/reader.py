@@ -268,6 +268,12 @@ def _have_same_times(read_cells: CellReader, one: FileColumn, other: FileColumn)
     return True
 
 
+def _mark_naive(marks: pa.Array, times: pa.Array, lacks_zone: pa.Array | None) -> pa.Array:
+    """Replace the marks of the rows that have one of these times. None means that all of the times lack a zone."""
+    # A call by name spares the type checker minutes with the overloads of `pc.if_else`.
+    return pc.call_function("if_else", [times.is_valid(), True if lacks_zone is None else lacks_zone, marks])
+
+
 def _clock_change_warnings(pieces: Iterator[_WrittenTimes], locate: Callable[[int], str]) -> list[str]:
     changes, first_row = ClockChanges(), 0
     for times_ms, is_naive in pieces:
@@ -642,8 +648,7 @@ class JsonFile:
             times_ms = combine_date_and_time(times_ms, _read_by_type(arrays, len(rows), column.hours_ms))
         is_naive = pa.repeat(False, len(rows))
         for array in arrays if self._options.is_local else ():
-            naive = column.lacks_zone(array)
-            is_naive = pc.if_else(array.is_valid(), True if naive is None else naive, is_naive)
+            is_naive = _mark_naive(is_naive, array, column.lacks_zone(array))
         return _WrittenTimes(times_ms, is_naive)
 
     def _with_local_offsets(self, rows: Sequence[Mapping[str, object]], contents: Sequence[bytes]) -> Sequence[bytes]:

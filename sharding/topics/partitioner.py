@@ -62,9 +62,13 @@ def _murmur2_many(keys: list[bytes], length: int) -> NDArray[np.uint32]:
     words = np.frombuffer(padding.join(keys) + padding, "<u4").reshape(len(keys), -(-length // 4))
     h = np.full(len(keys), _SEED ^ length, np.uint32)
     for column in range(length // 4):
-        k = words[:, column] * m
-        h = (h * m) ^ ((k ^ k >> 24) * m)
+        h = _mix_words(h, words[:, column])
     if padding:
         h = (h ^ words[:, -1]) * m
     h = (h ^ h >> 13) * m
     return (h ^ h >> 15).astype(np.uint32)
+
+
+def _mix_words(hashes: NDArray[np.uint32], words: NDArray[np.uint32]) -> NDArray[np.uint32]:
+    k = words * np.uint32(_M)
+    return (hashes * np.uint32(_M)) ^ ((k ^ k >> 24) * np.uint32(_M))
