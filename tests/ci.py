@@ -23,11 +23,13 @@ class Tier(NamedTuple):
     budget_loops: int
 
 
+# The tiers fill each other's waits, so a further test process would only add its imports and its idle nodes.
+TESTERS = f"TESTERS={min(os.process_cpu_count(), 12)}"
 TIERS = (
     Tier("lint", "make --no-print-directory --keep-going style", budget_loops=300),
     Tier("types", "make --no-print-directory test-types", budget_loops=9_500),
-    Tier("core", "make --no-print-directory core-suite", budget_loops=29_000),
-    Tier("system", "make --no-print-directory system-suite", budget_loops=21_000),
+    Tier("core", f"make --no-print-directory {TESTERS} core-suite", budget_loops=29_000),
+    Tier("system", f"make --no-print-directory {TESTERS} system-suite", budget_loops=21_000),
     Tier("wheel", "make --no-print-directory test-wheel", budget_loops=4_000),
 )
 CALIBRATION_INTERVAL_S = 5
