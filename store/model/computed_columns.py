@@ -5,7 +5,6 @@ identifier is written in double quotes. Arithmetic uses doubles, with timestamps
 an operand is null or the result is not finite.
 """
 
-import operator
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -23,10 +22,10 @@ CHARACTERS_MAX: Final = 1_000
 Doubles = NDArray[np.float64]
 
 _OPERATORS: Final[Mapping[str, Callable[[Doubles, Doubles], Doubles]]] = {
-    "+": operator.add,
-    "-": operator.sub,
-    "*": operator.mul,
-    "/": operator.truediv,
+    "+": np.add,
+    "-": np.subtract,
+    "*": np.multiply,
+    "/": np.divide,
 }
 
 
