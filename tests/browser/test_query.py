@@ -4,6 +4,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from .conftest import Open
+from .guard import PageGuard
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
 
@@ -75,7 +76,8 @@ def test_mistakes_are_explained_and_columns_proposed(page: Page) -> None:
     assert page.input_value("textarea") == "SELECT symbol"
 
 
-def test_an_error_after_the_first_rows_has_its_cause(empty_page: Page) -> None:
+def test_an_error_after_the_first_rows_has_its_cause(empty_page: Page, guard: PageGuard) -> None:
+    guard.allow("status of 400")  # DuckDB can fail before the node has sent a row.
     query = """async (q) => {
       const { fetchRows } = await import("/static/api.js");
       return fetchRows("/sql", { body: { q }, maxRows: Infinity }).catch((error) => [error.status, error.message]);
