@@ -152,7 +152,7 @@ async def test_an_unaffected_view_keeps_its_template(tmp_path):
             "max((price * 1.10)::VARCHAR)",
             "list_aggregate(list(price ORDER BY price), 'string_agg')",
             "max(format('{} {:.1f}', coalesce(price, 0), qty / 2))",
-            "length(json_group_array(price))",
+            "length(json_group_array(price)::VARCHAR)",
         ],
         quick_count=1,
     ),
