@@ -100,6 +100,22 @@ def test_acknowledged_batches_survive_power_failures_once_and_in_order(seed: int
     run_with_crashes(seed, lambda rng: rng.randrange(30, 220))
 
 
+def test_a_first_start_ends_wherever_its_disk_fails() -> None:
+    async def start(disk: FaultyDisk) -> None:
+        async with asyncio.timeout(60), opened_node(disk):
+            pass
+
+    healthy = FaultyDisk(0)
+    asyncio.run(start(healthy))
+    failure_count = 0
+    for cut_at in range(healthy.calls.total()):
+        try:
+            asyncio.run(start(FaultyDisk(0, cut_at)))
+        except PowerCutError:
+            failure_count += 1
+    assert failure_count > healthy.calls.total() / 2
+
+
 def test_without_a_power_failure_most_batches_are_acknowledged() -> None:
     clients = run_with_crashes(1, lambda _: None)
     assert sum(len(client.acknowledged) for client in clients) > 60
