@@ -164,8 +164,10 @@ class TypeFinder:
     def is_always_json(self, value: Value) -> bool:
         """Return whether a value is JSON in every row, as `last(tags)` is, but not `coalesce(tags, name)`."""
         found = self.find(value)
-        if found.is_json or not found.json_columns:
-            return found.is_json
+        if found.is_json:
+            return True
+        if not found.json_columns:
+            return False
         origins = map(self.find, iter_values([value], self._binding))
         return all(origin.json_columns or origin.kind in {Kind.NULL, Kind.LITERAL} for origin in origins)
 

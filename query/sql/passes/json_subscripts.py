@@ -1,5 +1,7 @@
 """Rejects subscripts, `len` and `IN` on JSON text, which DuckDB would apply to their characters. Pure."""
 
+from typing import Final
+
 from store.errors import InvalidQueryError
 from store.model.schema import AttributeType
 
@@ -10,6 +12,8 @@ from ..binding.bindings import Binding, Column
 from ..syntax.quoting import quote_name
 from ..syntax.syntax_tree import Json, fold_name, get_nodes
 from .draft import Draft
+
+_NUMBER_LISTS: Final = "Use BIGINT[] instead for whole numbers, and DOUBLE[] for fractions."
 
 
 def check_subscripts(draft: Draft) -> bool:
@@ -59,7 +63,7 @@ def _make_error(column: Column, draft: Draft) -> InvalidQueryError:
     return InvalidQueryError(
         f"The column {name} of topic {topic!r} is JSON text, so a subscript, IN or len() would apply to its characters."
         f" For a member, write {name}.member, and for an element {quote_name(f'{name}[0]')}. For a list, write"
-        f" {quote_name(name)}::JSON::VARCHAR[], or DOUBLE[] if it has numbers. After IN, a list has no parentheses. For"
+        f" {quote_name(name)}::JSON::VARCHAR[]. {_NUMBER_LISTS} After IN, a list has no parentheses. For"
         f" the names in an object, write json_keys({quote_name(name)}), and for the text {quote_name(name)}::VARCHAR."
     )
 
@@ -67,6 +71,6 @@ def _make_error(column: Column, draft: Draft) -> InvalidQueryError:
 def _make_value_error() -> InvalidQueryError:
     return InvalidQueryError(
         "A value is JSON text, so a subscript, IN or len() would apply to its characters. For a list, write"
-        " CAST((value)::JSON AS VARCHAR[]), or DOUBLE[] if it has numbers. For the names in an object, write"
+        f" CAST((value)::JSON AS VARCHAR[]). {_NUMBER_LISTS} For the names in an object, write"
         " json_keys(value), and for the text (value)::VARCHAR."
     )

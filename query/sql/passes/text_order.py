@@ -171,10 +171,8 @@ class OrderCheck:
         """
         names = sorted({*self.fields.values(), *(column for _, column in self.attributes)})
         examples = [field.longest or "" for field in self.fields]
-        if self.attributes:
-            examples += await executor.run(
-                lambda connection: [text for one in sorted(self.attributes) for text in _check_numbers(connection, one)]
-            )
+        for attribute in sorted(self.attributes):
+            examples += await executor.run(partial(_check_numbers, attribute=attribute))
         number_type = choose_cast(*examples)
         subject = f"The values of {' and '.join(names)} are text"
         remedy = _format_remedy(names, number_type)

@@ -67,7 +67,10 @@ _HINTS: Final = (
             rf"\((?:{_NUMBER}, )?VARCHAR(?:, (?:VARCHAR|{_NUMBER}))?\)"
             rf"|Binder Error: Cannot (?:compare|mix) values of type VARCHAR and (?:type )?{_NUMBER} "
         ),
-        'Quoted numbers, such as "9.50", are text. To compute with them, add a cast, as in sum(price::DOUBLE).',
+        (
+            'Quoted numbers, such as "9.50", are text. To compute with them, add a cast, as in sum(price::DOUBLE).'
+            " A double keeps 15 digits, so cast longer numbers to HUGEINT or DECIMAL(38, 9)."
+        ),
     ),
     (
         re.compile(r"Binder Error: UNNEST\(\) can only be applied to .* not (?:VARCHAR|JSON)"),
