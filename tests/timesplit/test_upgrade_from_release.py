@@ -165,21 +165,32 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
 
 
 def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
-    """Node 1 has the coordinators and node 2 has none. They run different releases, and then swap them."""
+    """Node 1 has the coordinators and node 2 has none. They run different releases, and then swap them.
+
+    So do the nodes of a standby, whose node 2 always gets its rounds from the other release.
+    """
     released = export_last_release()
     (tools := tmp_path / "tools").mkdir()
     shutil.copy(traced_node.__file__, tools)
     traces = {released: tmp_path / "old.trace", ROOT: tmp_path / "new.trace"}
-    with ProcessCluster(tmp_path, count=1) as cluster:
+    (standby_folder := tmp_path / "standby").mkdir()
+
+    def run_release(node, source):
+        assert node.stop() == 0
+        use_source(node, source)
+        node.program = "traced_node"
+        node.environment |= {"PYTHONPATH": f"{source}:{tools}", "RPC_TRACE": str(traces[source])}
+        node.start()
+        fetch(node, "PUT", "cluster/balance", {"is_enabled": False})
+
+    with ProcessCluster(tmp_path, count=1) as cluster, ProcessCluster(standby_folder, count=1) as standby:
         first, second = cluster.nodes[1], cluster.add(2)
+        standby_first, standby_second = standby.nodes[1], standby.add(2)
+        # A node of the last release keeps the cluster at its data format.
+        run_release(standby_first, released)
         for name, old, new in (("a", first, second), ("b", second, first)):
             for node, source in ((old, released), (new, ROOT)):
-                assert node.stop() == 0
-                use_source(node, source)
-                node.program = "traced_node"
-                node.environment |= {"PYTHONPATH": f"{source}:{tools}", "RPC_TRACE": str(traces[source])}
-                node.start()
-                fetch(node, "PUT", "cluster/balance", {"is_enabled": False})
+                run_release(node, source)
                 # The first registration precedes the start of node 2, so only node 1 gets `_schemas`.
                 first.post_json("/subjects/first/versions", {"schema": '"int"'})
             use_remote_stream(first, second, name)
@@ -195,9 +206,14 @@ def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
                 use_sync(first, second, edge.start(), f"{name}-synced")
             finally:
                 edge.kill()
-            assert {reported_format(first), reported_format(second)} == {LAST_FORMAT}
-        assert cluster.stop() == [0, 0]
-    assert list_tracebacks(first.log, second.log) == []
+            use_corrections(first, second, f"{name}-corrected", tmp_path / f"backup-{name}")
+            standby_old, standby_new = standby.nodes.values() if second is old else reversed(standby.nodes.values())
+            run_release(standby_old, released)
+            run_release(standby_new, ROOT)
+            use_standby(second, standby_second, name)
+            assert {*map(reported_format, [*cluster.running, *standby.running])} == {LAST_FORMAT}
+        assert cluster.stop() == standby.stop() == [0, 0]
+    assert list_tracebacks(first.log, second.log, standby_first.log, standby_second.log) == []
     shared_calls = {name: declared.kind for name, declared in list_declarations() if declared.min_format <= LAST_FORMAT}
     for path in traces.values():
         kinds = {json.loads(line)[0] for line in path.read_text().splitlines()}
@@ -357,6 +373,32 @@ def use_sync(first, second, edge, topic):
     assert [one["name"] for one in fetch(second, "GET", f"topics/{topic}/sources")["sources"]] == ["plant"]
     deliver(second, edge, f"{topic}-back", range(3))
     second.delete(f"/api/v1/topics/{topic}-back/sync")
+
+
+def use_corrections(first, second, topic, location):
+    """Delete a time range, refresh a view and make a backup, through the node that does not have the topic."""
+    create_stream(first, topic, [[1]])
+    insert(second, topic, range(3))
+    counted = fetch(second, "GET", f"topics/{topic}/deletions", **{"from": START_MS, "to": START_MS + 1})
+    for request in counted["requests"]:
+        fetch(second, "POST", f"topics/{topic}/deletions", request)
+    assert read_numbers(second, topic) == [1, 2]
+    # Both releases refresh the same view, so each has a turn on the node that does not lead it.
+    fetch(second, "POST", "sql", {"q": 'CREATE MATERIALIZED VIEW IF NOT EXISTS refreshed AS FROM "a-spread"'})
+    wait_until(lambda: read_numbers(second, "refreshed"), what="the view has rows")
+    for node in (first, second):
+        fetch(node, "POST", "sql", {"q": "REFRESH MATERIALIZED VIEW refreshed FROM '2026-01-01' TO '2026-02-01'"})
+    assert read_numbers(second, "refreshed") == read_numbers(second, "a-spread")
+    run_command(ROOT, second, "backup", location, topic)
+
+
+def use_standby(primary, standby, name):
+    """Copy the primary twice, because only a command that takes over pauses the rounds."""
+    for _ in range(2):
+        run_command(ROOT, standby, "standby", "run", primary.http, "--once")
+    for topic in (name, f"{name}-spread", f"{name}-corrected", "refreshed"):
+        assert read_numbers(standby, topic) == read_numbers(primary, topic), topic
+    assert fetch(standby, "GET", f"groups/{name}")["offsets"][0]["committed"] == 2
 
 
 def test_the_last_release_runs_a_view_in_the_dialect_postgresql_and_reads_a_new_user(tmp_path):
