@@ -7,7 +7,6 @@ from collections.abc import Container, Iterator, Sequence
 from datetime import UTC
 from typing import Any, Final, NamedTuple
 
-import msgspec
 import numpy as np
 import orjson
 import pyarrow as pa
@@ -17,12 +16,13 @@ from sharding.api.materialized import QueryKind, Ranges, StepQuery
 from sharding.api.range_sets import since, subtract_ranges
 from sharding.api.time_grids import END_MS, FIRST_MS, is_window_start
 from sharding.topics.batch_builder import RecordColumns, build_batches
+from store.decoding.json_document import make_strict, try_parse_document
 from store.encoding.compression import Compression, compress
 from store.errors import InvalidQueryError
 from store.model.declarations import Declaration
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 from store.model.field_paths import FieldPath
-from store.model.fields import AttributeType
+from store.model.fields import JSON_BYTES_MAX, AttributeType
 from store.model.schema import Schema
 from store.model.timestamps import format_timestamp_ms
 from store.records.batches import HEADER_BYTES, assemble_batch, read_header
@@ -193,7 +193,7 @@ def _convert(name: str, column: "pa.Array[Any]", kind: AttributeType) -> "pa.Arr
     except pa.ArrowInvalid as error:
         raise InvalidQueryError(f"A value of the column {name!r} does not fit the type {kind}: {error}.") from error
     if kind is AttributeType.JSON:
-        _check_json(name, converted)
+        return pa.array([_convert_json(name, text) for text in converted.to_pylist()], converted.type)
     if kind.time_unit is not None and converted.null_count < len(converted):
         extremes = pc.min_max(converted.cast(pa.int64())).as_py().values()
         if not all(one in _TIME_RANGES[kind.time_unit] for one in extremes):
@@ -201,16 +201,21 @@ def _convert(name: str, column: "pa.Array[Any]", kind: AttributeType) -> "pa.Arr
     return converted
 
 
-def _check_json(name: str, column: "pa.Array[Any]") -> None:
-    """Raise InvalidQueryError for text that would make its whole record unreadable. DuckDB's JSON can have NaN."""
-    decoder = msgspec.json.Decoder(msgspec.Raw)
-    try:
-        for text in filter(None, column.to_pylist()):
-            decoder.decode(text)
-    except msgspec.DecodeError as error:
+def _convert_json(name: str, text: bytes | None) -> bytes | None:
+    """Return the value that a query of the stored row will get. DuckDB's JSON can have NaN, and any length."""
+    if text is None:
+        return None
+    if (document := try_parse_document(text)) is None:
+        raise InvalidQueryError(f"A value of the column {name!r} is not valid JSON. Replace it with null.")
+    if document.root is None:
+        return None
+    if (strict := make_strict(document.text)) is None:
         raise InvalidQueryError(
-            f"A value of the column {name!r} is not valid JSON, such as NaN ({error}). Replace it with null."
-        ) from error
+            f"A value of the column {name!r} does not fit the type json, which holds valid Unicode of up to"
+            f" {JSON_BYTES_MAX:,} bytes. Cast it to VARCHAR in a column with a new name, and replace the old one with"
+            " NULL::JSON."
+        )
+    return strict.encode()
 
 
 def _encode_values(column: "pa.Array[Any]") -> Iterator[bytes]:

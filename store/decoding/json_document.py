@@ -59,12 +59,8 @@ class JsonDocument:
         start = self._skip_separators(0)
         for step in steps:
             start = dict(self._children(start))[step]
-        written = self.text[start : _DECODER.raw_decode(self.text, start)[1]]
-        try:
-            strict = _STRING_OR_LENIENT_TOKEN.sub(_make_strict, written)
-        except UnicodeEncodeError:
-            return UNUSABLE
-        return strict if len(strict.encode()) <= JSON_BYTES_MAX else UNUSABLE
+        strict = make_strict(self.text[start : _DECODER.raw_decode(self.text, start)[1]])
+        return UNUSABLE if strict is None else strict
 
     def _children(self, start: int) -> Iterator[tuple[Step, int]]:
         """Yield the name or index, and the position, of each value in the object or list at `start`."""
@@ -92,7 +88,16 @@ def try_parse_document(value: bytes) -> JsonDocument | None:
         return None
 
 
-def _make_strict(found: re.Match[str]) -> str:
+def make_strict(text: str) -> str | None:
+    """Return lenient JSON as a `json` attribute has it, or None if it is too long or has a lone surrogate."""
+    try:
+        strict = _STRING_OR_LENIENT_TOKEN.sub(_rewrite_token, text)
+    except UnicodeEncodeError:
+        return None
+    return strict if len(strict.encode()) <= JSON_BYTES_MAX else None
+
+
+def _rewrite_token(found: re.Match[str]) -> str:
     """Rewrite a string, whitespace, NaN or Infinity. Raises UnicodeEncodeError for a string with a lone surrogate."""
     token = found[0]
     if not token.startswith('"'):

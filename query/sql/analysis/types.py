@@ -14,6 +14,7 @@ from enum import Enum
 from functools import lru_cache
 from typing import Final, cast
 
+from store.decoding.json_document import try_parse_document
 from store.model.fields import AttributeType
 
 from ..binding.bindings import Binding, Column
@@ -168,8 +169,15 @@ class TypeFinder:
             return True
         if not found.json_columns:
             return False
-        origins = map(self.find, iter_values([value], self._binding))
-        return all(origin.json_columns or origin.kind in {Kind.NULL, Kind.LITERAL} for origin in origins)
+        return all(map(self._is_json_origin, iter_values([value], self._binding)))
+
+    def _is_json_origin(self, origin: Value) -> bool:
+        found = self.find(origin)
+        if found.kind is not Kind.LITERAL or isinstance(origin, Column):
+            return bool(found.json_columns) or found.kind is Kind.NULL
+        # A placeholder such as '[redacted]' only begins like JSON.
+        text = read_text(origin, self._inputs)
+        return text is None or try_parse_document(text.encode()) is not None
 
     def _is_json_column(self, column: Column) -> bool:
         """Return whether a column of a table is a JSON attribute, field or measure."""

@@ -100,6 +100,7 @@ async def test_a_materialized_view_keeps_computed_json_as_json(tmp_path):
         "to_json(list(s))": "json",
         "last(tags)::VARCHAR": "string",
         "last(coalesce(tags, s))": "string",
+        "last(coalesce(tags, '[none]'))": "string",
     }
     items = ", ".join(f"{text} AS c{number}" for number, text in enumerate(columns))
     query = "SELECT date_trunc('second', _ts) AS second, {} FROM j GROUP BY 1"
@@ -107,7 +108,9 @@ async def test_a_materialized_view_keeps_computed_json_as_json(tmp_path):
     async with view_node(tmp_path) as one:
         await one.create_source("j", {"s": "string", "tags": "json", "doc": "json"})
         await one.define(query.format(items))
-        await one.define(query.format("to_json([sum(s::DOUBLE)]) AS c"), "infinite")
+        await one.define(query.format("to_json([sum(s::DOUBLE)]) AS c, to_json(NULL::INT[]) AS d"), "infinite")
+        long_list = "to_json([repeat(last(s), 30000)])"
+        await one.define(query.format(f"{long_list} AS c"), "long")
         await one.write((0, EVENT | {"s": "inf"}), topic="j")
         await one.close_before(10_000, topic="j")
         await one.catch_up()
@@ -116,8 +119,13 @@ async def test_a_materialized_view_keeps_computed_json_as_json(tmp_path):
         assert await is_rejected(select_value(one.sql, "SELECT len(c0) FROM v", None))
         lengths = " + ".join(f"len(c{number}::JSON::VARCHAR[])" for number in range(4))
         assert await select_value(one.sql, f"SELECT {lengths} FROM v", None) == 2 + 2 + 3 + 1
-        with pytest.raises(InvalidQueryError, match="not valid JSON"):
-            await one.catch_up("infinite")
+        await one.catch_up("infinite")
+        assert await select_value(one.sql, "SELECT c FROM infinite WHERE d IS NULL", None) == '["Infinity"]'
+        with pytest.raises(InvalidQueryError, match="65,536 bytes"):
+            await one.catch_up("long")
+        await one.define(query.format(f"NULL::JSON AS c, {long_list}::VARCHAR AS d"), "long")
+        await one.catch_up("long")
+        assert await select_value(one.sql, "SELECT len(d) FROM long", None) == 90_004
 
         await one.define(query.format(items.replace("::VARCHAR", "")))
         assert [*one.node.topics.get("v").schema.attributes.values()] == types
