@@ -69,9 +69,9 @@ class AbortSpec(NamedTuple):
 
 
 class ProducerIdsApi(Protocol):
-    """Allocation of producer ids that are unique in the cluster."""
+    """Allocation of producer ids that no other node or cluster hands out."""
 
-    async def allocate_producer_id(self) -> int: ...
+    def allocate_producer_id(self) -> int: ...
 
 
 class TransactionsApi(Protocol):

@@ -162,12 +162,9 @@ class FlushQueue:
         self._context.on_settled(self._topic_id, record_count, len(content), loss=loss)
 
     async def _resend_all(self) -> None:
-        while self._pending or self._producer_id < 0:
+        while self._pending:
             try:
-                if self._producer_id < 0:
-                    self._producer_id = await self._context.node.producer_ids.allocate_producer_id()
-                else:
-                    await self._resend_first()
+                await self._resend_first()
             except ShardingError as error:
                 self._context.logger.debug("A flush is not committed yet; will retry: %s", error)
                 await asyncio.sleep(RESEND_PAUSE_S)
@@ -187,7 +184,7 @@ class FlushQueue:
             self._settle_first(f"the new leader rejected them: {error}")
             # No later flush is stored. An earlier attempt may still use these sequence numbers, so continue with a new
             # producer id.
-            self._producer_id = -1
+            self._producer_id = node.producer_ids.allocate_producer_id()
             return
         if conflict is None:
             self._context.on_resent()

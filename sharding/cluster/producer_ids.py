@@ -1,29 +1,22 @@
-"""Producer id allocation. A node reserves blocks of ids in the catalog and hands them out locally."""
+"""Producer id allocation. Each start of a node begins at a random id, and counts up (docs/decisions/0173).
 
-from .catalog import PRODUCER_IDS_PER_BLOCK, Catalog
-from .catalog_commands import AllocateProducerIds
-from .metadata_changes import MetadataChanges
+A partition takes two producers with one id for a single one, and so drops the batches of one as retries. A producer may
+outlive its cluster, so the ids must also differ from those of every other cluster, and of every copy of this one.
+"""
+
+from itertools import count
+from random import Random
+from typing import Final
+
+FIRST_IDS: Final = range(1 << 48, (1 << 62) - (1 << 48))
+"""Release 0.5 allocates lower ids, and `timesplit topics copy` uses those from 2^62 on."""
 
 
 class ProducerIdAllocator:
     """Implements `ProducerIdsApi`."""
 
-    def __init__(self, changes: MetadataChanges, catalog: Catalog) -> None:
-        self._catalog = catalog
-        self._generation = 0
-        self._changes = changes
-        self._producer_ids = range(0)
+    def __init__(self, random: Random) -> None:
+        self._ids = count(random.choice(FIRST_IDS))
 
-    async def allocate_producer_id(self) -> int:
-        if self._generation != self._catalog.role.generation:
-            # The former primary may have given the ids of this block to producers that now come here.
-            self._generation, self._producer_ids = self._catalog.role.generation, range(0)
-        while not self._producer_ids:
-            first = await self._changes.submit(AllocateProducerIds(PRODUCER_IDS_PER_BLOCK), may_repeat=True)
-            assert isinstance(first, int)
-            # Another caller may have reserved a block in the meantime. This block then stays unused, which is harmless.
-            if not self._producer_ids:
-                self._producer_ids = range(first, first + PRODUCER_IDS_PER_BLOCK)
-        producer_id = self._producer_ids[0]
-        self._producer_ids = self._producer_ids[1:]
-        return producer_id
+    def allocate_producer_id(self) -> int:
+        return next(self._ids)

@@ -22,10 +22,9 @@ from .sync_catalog import SourceRecord
 if TYPE_CHECKING:
     from ..shards.shard_state import ShardState
 
+# Only nodes of data format 11 take their producer ids from the catalog.
 SKIPPED_PRODUCER_IDS: Final = 1 << 32
-"""More than the primary can have allocated since the last round."""
 GENERATION_PRODUCER_IDS: Final = 1 << 40
-"""Each generation has a range of its own, because both clusters may be promoted from the same state."""
 
 
 def find_writer_error(catalog: Catalog, writer: Writer) -> ChangedMeanwhileError | None:
@@ -187,7 +186,7 @@ class RecordProgress(StructCommand, frozen=True):
 
     writer: Writer
     progress: CopyProgress
-    next_producer_id: int
+    next_producer_id: int = 0
 
     def execute(self, state: "ShardState", at: CommandPosition) -> ShardingError | None:
         catalog = state.section(Catalog)

@@ -28,7 +28,6 @@ def merge_journal(catalog: Catalog, contents: BucketContents) -> dict[bytes, str
         catalog.format = max(catalog.format, journal.head.format)
         remote.follow_format(catalog.format)
     remote.url, remote.prefix, remote.conflict = contents.url, contents.prefix, RECOVERY_CONFLICT
-    catalog.next_producer_id = max(catalog.next_producer_id, journal.head.next_producer_id)
     for shard_id, starts in journal.term_starts.items():
         remote.add_term_starts(shard_id, starts)
     deleted = {topic_id: one.name for topic_id, one in catalog.topics.items() if topic_id not in journal.topics}

@@ -40,7 +40,6 @@ class JournalHead(msgspec.Struct, array_like=True, frozen=True):
     cluster_id: str = ""
     position: tuple[int, int] = (0, 0)
     written_ms: int = 0
-    next_producer_id: int = 0
 
 
 class JournalSplit(msgspec.Struct, array_like=True, frozen=True):

@@ -75,12 +75,12 @@ class IdempotentInserts:
         self._inserts = inserts
 
     async def create_producer(self, name: str) -> InsertProducer:
-        """Raises: UnknownTopicError, InvalidTopicError, and the errors of a change to the catalog."""
+        """Raises: UnknownTopicError, InvalidTopicError, NotLeaderError."""
         if self._node.topics.find(name) is None:
             await self._node.backups.catch_up()
         topic = self._node.topics.get(name)
         check_producible(topic)
-        return _make_producer(await self._node.producer_ids.allocate_producer_id(), topic)
+        return _make_producer(self._node.producer_ids.allocate_producer_id(), topic)
 
     async def find_topic(self, name: str, attempt: InsertAttempt) -> Topic:
         """Return the topic for `insert`. Raises: UnknownTopicError, OutdatedProducerError, NotLeaderError."""

@@ -152,7 +152,6 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
 
     primary_id: str
     change_count: int = 0
-    next_producer_id: int = 0
     obstacle: str = ""
     access: AccessRules | None = None
     topics: list[TopicRound] | None = None

@@ -125,7 +125,6 @@ class RoundReader:
         return Round(
             primary_id=self._node.cluster_id,
             change_count=self._catalog.change_count,
-            next_producer_id=self._catalog.next_producer_id,
             obstacle=obstacle,
             access=None if compute_checksum(rules) == cursor.access_checksum else rules,
             topics=[*topics.values(), *restoring],

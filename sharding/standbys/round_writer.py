@@ -79,7 +79,7 @@ class RoundWriter:
 
         await self._record_topics(outcomes, zip(cuts, reached, strict=True), read_ms)
         progress = self._make_progress(received, outcomes, due, local, is_exact=is_exact)
-        await self._record_progress(request.writer, progress, received.next_producer_id)
+        await self._record_progress(request.writer, progress)
         is_waiting = due is None and memo.waiting is not None and memo.waiting.offsets is not None
         waiting = None if due is cuts[0] else memo.waiting if is_waiting else cuts[0]
         report = make_report(self._core, self._node.cluster_id, local, Memo(0, outcomes.memos, waiting), outcomes)
@@ -95,7 +95,7 @@ class RoundWriter:
         if received.change_count < role.progress.change_count:
             # The primary's count would pass the copied one again, and its older users and ACLs would then be copied.
             reset = replace(role.progress, change_count=UNREACHABLE_COUNT)
-            await submit(self._core.changes, RecordProgress(writer, reset, 0))
+            await submit(self._core.changes, RecordProgress(writer, reset))
             raise InvalidRequestError(
                 f"{GONE_BACK}, because its catalog is older than the one that was copied. Nothing was changed here."
                 " Promote this cluster to keep its records, or empty it to copy the primary again."
@@ -198,12 +198,12 @@ class RoundWriter:
             return False
         return self._core.now_ms() - self._catalog.caught_up_ms.get(copy.topic_id, copy.mirror.since_ms) >= STALLED_MS
 
-    async def _record_progress(self, writer: Writer, progress: CopyProgress, next_producer_id: int) -> None:
+    async def _record_progress(self, writer: Writer, progress: CopyProgress) -> None:
         before = self._catalog.role.progress
         is_recent = (progress.contact_ms or 0) - (before.contact_ms or 0) < PROGRESS_INTERVAL_MS
         timeless = replace(progress, complete_ms=before.complete_ms, exact_ms=before.exact_ms)
         if not is_recent or replace(timeless, contact_ms=before.contact_ms) != before:
-            await submit(self._core.changes, RecordProgress(writer, progress, next_producer_id))
+            await submit(self._core.changes, RecordProgress(writer, progress))
 
 
 def _make_settled_cut(read_ms: int, offsets: list[GroupOffset] | None, sources: Sequence[TopicRound]) -> SettledCut:

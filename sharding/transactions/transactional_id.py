@@ -104,7 +104,7 @@ class Decision(NamedTuple):
 
 
 class LeaderInput(NamedTuple):
-    """The leader's input to a command: its clock time, and an unused producer id or -1 if it saw no need for one."""
+    """The leader's input to a command: its clock time, and an unused producer id. Release 0.5 may give -1 instead."""
 
     now_ms: int
     spare_id: int

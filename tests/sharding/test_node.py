@@ -223,7 +223,7 @@ async def test_producer_ids_are_unique_across_restarts() -> None:
     found: list[int] = []
     for seed in range(3):
         async with opened_node(disk, seed=seed, is_closed_clean=seed != 1) as member:
-            found += await asyncio.gather(*(member.node.producer_ids.allocate_producer_id() for _ in range(5)))
+            found += [member.node.producer_ids.allocate_producer_id() for _ in range(5)]
     assert len(set(found)) == 15
 
 

@@ -171,10 +171,10 @@ class Producer(Workload):
         (topic,) = response.responses
         (partition,) = topic.partition_responses
         code = ErrorCode(partition.error_code)
-        if code in {ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER}:
+        if code is ErrorCode.NONE:
             sent.is_acked = True
             sent.end_s = self.now
-            sent.offset = partition.base_offset if code is ErrorCode.NONE and partition.base_offset >= 0 else None
+            sent.offset = partition.base_offset if partition.base_offset >= 0 else None
             return ErrorCode.NONE
         if code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and is_first:
             self.problem(f"{self.client.name}: the next expected sequence {sequence} of {sent.tp} was rejected")

@@ -813,8 +813,7 @@ class FakeCoordinators(FakeService):
 
 
 class FakeProducerIds(FakeService):
-    async def allocate_producer_id(self) -> int:
-        await self._node.commit_catalog_change()
+    def allocate_producer_id(self) -> int:
         self._node.last_producer_id += 1
         return self._node.last_producer_id
 

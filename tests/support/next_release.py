@@ -1,7 +1,9 @@
 """A fictional next release for upgrade tests. Run `python -m tests.support.next_release serve …` like `timesplit`.
 
-It supports one more data format. Once that format is active, each producer id request first logs a new command.
+It supports one more data format. Once that format is active, each producer id request also logs a new command.
 """
+
+import asyncio
 
 import msgspec
 
@@ -21,17 +23,18 @@ def main() -> None:
     from .next_commands import TakeProducerIds
 
     nodes: list[Node] = []
+    commits: list[asyncio.Task[object]] = []
     original_init, original_allocate = Node.__init__, ProducerIdAllocator.allocate_producer_id
 
     def init(node: Node, *arguments: object, **options: object) -> None:
         original_init(node, *arguments, **options)
         nodes.append(node)
 
-    async def allocate_producer_id(allocator: ProducerIdAllocator) -> int:
+    def allocate_producer_id(allocator: ProducerIdAllocator) -> int:
         node = next(node for node in nodes if node.producer_ids is allocator)
         if node.shard_access.may_use(formats.CURRENT_RELEASE.highest):
-            await node._follower.changes.submit(TakeProducerIds(1), may_repeat=True)
-        return await original_allocate(allocator)
+            commits.append(asyncio.create_task(node._follower.changes.submit(TakeProducerIds(1), may_repeat=True)))
+        return original_allocate(allocator)
 
     CATALOG_COMMANDS[TakeProducerIds.TYPE] = TakeProducerIds
     Node.__init__ = init

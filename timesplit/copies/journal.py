@@ -29,9 +29,10 @@ from .errors import CopyError
 from .tombstones import MissingKeys, find_missing_keys
 
 GROUP_PREFIX: Final = "timesplit-copy-"
-# A cluster allocates producer ids from 0 upwards, and never gets this far.
+# The nodes allocate only lower producer ids.
 PRODUCER_ID_MIN: Final = 1 << 62
 RENEW_S: Final = 60
+# Nodes of release 0.5 also respond with the first.
 SEQUENCE_CODES: Final = (ErrorCode.DUPLICATE_SEQUENCE_NUMBER, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 
 

@@ -2,7 +2,6 @@
 
 from sharding.access.interfaces import Operation
 from sharding.api.transactions import ProducerIdentity
-from sharding.errors import CoordinatorLoadingError
 
 from ...wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from ..authorization import check_cluster, check_transactional_id
@@ -25,19 +24,8 @@ async def handle(request: InitProducerIdRequest, context: RequestContext) -> Ini
             )
         else:
             check_cluster(context, Operation.IDEMPOTENT_WRITE)
-            producer = ProducerIdentity(await _allocate(context), 0)
+            producer = ProducerIdentity(context.node.producer_ids.allocate_producer_id(), 0)
     except EXPECTED_ERRORS as error:
         code = context.reject_transaction(error, supports_fencing=context.version >= FENCED_FROM)
         return InitProducerIdResponse(error_code=code, producer_epoch=-1)
     return InitProducerIdResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
-
-
-async def _allocate(context: RequestContext) -> int:
-    """Allocate a producer id, and report every failure as the retriable CoordinatorLoadingError.
-
-    Most producers treat any other error as fatal (KAFKA-14417).
-    """
-    try:
-        return await context.node.producer_ids.allocate_producer_id()
-    except EXPECTED_ERRORS as error:
-        raise CoordinatorLoadingError(f"Cannot allocate a producer id at the moment: {error}") from error

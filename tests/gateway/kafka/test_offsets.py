@@ -17,7 +17,6 @@ from gateway.wire.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from sharding.errors import ClosingError, NotLeaderError, OverloadedError, StorageFullError
 from tests.support.kafka_listener import KafkaFixture, served
 from tests.support.produce import produce_request
 from tests.support.raw_kafka import batch_of
@@ -153,14 +152,6 @@ async def test_every_idempotent_producer_gets_an_id_of_its_own() -> None:
             assert (response.error_code, response.producer_epoch) == (0, 0)
             ids.add(response.producer_id)
         assert len(ids) == 6
-
-
-@pytest.mark.parametrize("error", [NotLeaderError(), ClosingError("bye"), OverloadedError("busy"), StorageFullError()])
-async def test_a_producer_id_that_is_unavailable_now_is_a_retriable_error(error: Exception) -> None:
-    async with served() as listener:
-        listener.node.catalog_rejection = error
-        response = await (await listener.connect()).call("init_producer_id", 4, InitProducerIdRequest(None))
-        assert (response.error_code, response.producer_id, response.producer_epoch) == (14, -1, -1)
 
 
 @pytest.mark.parametrize("timestamp", [-1, -2, -3, 50])

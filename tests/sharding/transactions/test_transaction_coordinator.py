@@ -16,7 +16,6 @@ from sharding.errors import (
     NotCoordinatorError,
     NotLeaderError,
     OverloadedError,
-    ShardStoppedError,
     StorageFullError,
     TimedOutError,
 )
@@ -223,17 +222,6 @@ async def test_a_deposed_coordinator_adds_no_partitions_to_a_transaction() -> No
         request = AddPartitionRequest("w", *scenario.writer.identity, scenario.topic.topic_id.bytes, 0, may_add=False)
         with pytest.raises((NotCoordinatorError, TimedOutError)):
             await old.node.transactions.verify([request])
-
-
-async def test_init_is_retriable_while_the_catalog_cannot_allocate_producer_ids() -> None:
-    async with open_scenario(1) as scenario:
-        node = scenario.coordinator.node
-        for error in (TimedOutError, ShardStoppedError):
-            with (
-                patch.object(node.shard_access, "allocate_producer_id", side_effect=error),
-                pytest.raises(CoordinatorNotAvailableError),
-            ):
-                await node.transactions.init("new", 60_000)
 
 
 async def test_the_limit_on_open_transactions_per_partition_holds_for_concurrent_writes() -> None:

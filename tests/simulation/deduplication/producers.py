@@ -101,8 +101,6 @@ class PlainProducer(RepeatingProducer):
         response = await self.client.call(node_id, "produce", request, timeout_s=timeout_s)
         result = response.responses[0].partition_responses[0]
         code = ErrorCode(result.error_code)
-        if code is ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
-            return None
         if code is ErrorCode.NONE:
             return result.base_offset
         assert code.is_retriable, f"produce to {self._model.tp} failed with {code.name}"

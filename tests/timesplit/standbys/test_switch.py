@@ -204,7 +204,7 @@ async def test_either_cluster_can_be_promoted_in_the_middle_of_a_switch(tmp_path
         await crash_switch(pair, step)
         for name in forced:
             await asyncio.to_thread(connect(getattr(pair, name)).promote, PromotionMode.FORCE)
-        ids = [await nodes.node(1).producer_ids.allocate_producer_id() for nodes in (pair.a, pair.b)]
+        ids = [nodes.node(1).producer_ids.allocate_producer_id() for nodes in (pair.a, pair.b)]
         assert abs(ids[0] - ids[1]) > 1 << 32
         with pytest.raises(TimesplitError, match="has been promoted"):
             await pair.run_command("run", "--once", "--rejoin", get_url(pair.b), http=pair.a)
