@@ -20,7 +20,6 @@ LISTED_SPANS_MAX: Final = 5
 class RoleDescription(msgspec.Struct, frozen=True):
     """`data_format` is the one in use. `awaited_nodes` do not respond.
 
-    During a switch, the former primary lists some `transactional_ids` that have an open transaction.
     The endpoint adds the client's `principal`, and whether every Kafka listener of its node `requires_login`.
     """
 
@@ -28,7 +27,6 @@ class RoleDescription(msgspec.Struct, frozen=True):
     data_format: int
     role: ClusterRole
     awaited_nodes: list[int] = []
-    transactional_ids: list[str] = []
     has_acls: bool = False
     requires_login: bool = False
     principal: str = ""

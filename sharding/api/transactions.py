@@ -136,3 +136,7 @@ class TransactionAdminApi(Protocol):
         Raises NotLeaderError, UnknownTopicIdError or InvalidProducerEpochError.
         """
         ...
+
+    async def abort_open(self, transactional_id: str) -> None:
+        """Abort an id's open transaction, if it has one. Any node serves this. Raises: NotLeaderError."""
+        ...

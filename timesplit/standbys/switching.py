@@ -1,7 +1,8 @@
 """`timesplit standby switch`: swaps the roles of two healthy clusters. Every step may be repeated.
 
 1. The standby catches up while the primary still accepts writes.
-2. The primary becomes a standby of its standby. That is the fence, which each of its nodes confirms.
+2. The primary becomes a standby of its standby. That is the fence, which each of its nodes confirms. It
+   aborts the open transactions.
 3. Rounds continue until no transaction is open and the copy is exact.
 4. The standby is promoted, and the former primary copies a first round from it.
 
@@ -26,7 +27,6 @@ from .sites import Site
 
 PAUSE_S: Final = 0.05
 RETRY_PAUSE_S: Final = 0.5
-SILENT_WAIT_S: Final = 0.5
 STALL_S: Final = 60.0
 
 
@@ -131,8 +131,7 @@ class Switch:
 
     def _copy(self, carrier: RoundCarrier, *, is_final: bool) -> None:
         """Copy until the standby has no backlog, or finally until it equals the primary."""
-        moved_s = started_s = time.monotonic()
-        awaited: list[str] = []
+        moved_s = time.monotonic()
         while True:
             try:
                 report = carrier.carry()
@@ -148,9 +147,6 @@ class Switch:
                 return
             if not is_final and report.has_round and not report.is_behind and not report.delays:
                 return
-            is_waiting = is_final and bool(report.open_transactions)
-            if is_waiting and report.open_transactions != awaited and time.monotonic() - started_s >= SILENT_WAIT_S:
-                awaited = self._report_transactions(report.open_transactions)
             if report.is_behind:
                 moved_s = time.monotonic()
             elif time.monotonic() - moved_s >= STALL_S:
@@ -161,17 +157,6 @@ class Switch:
                 ]
                 raise TimesplitError(f"The standby does not catch up. {next(iter(delays), report.obstacle)}")
             time.sleep(0 if report.is_behind else PAUSE_S)
-
-    def _report_transactions(self, places: list[str]) -> list[str]:
-        """Return the places that were reported, which are none if their transactions have just ended."""
-        names = ", ".join(map(repr, self._primary.describe_role().transactional_ids))
-        if not names:
-            return []
-        self._observer.warn(
-            f"Waiting for the open transaction of {names} in {places[0]}. The cluster aborts it 5 seconds after it"
-            " has stopped its writes."
-        )
-        return places
 
     def cancel(self) -> None:
         """Reopen the primary, once the standby can no longer be promoted by this switch."""

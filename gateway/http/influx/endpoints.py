@@ -18,7 +18,7 @@ from starlette.responses import JSONResponse, Response
 from sharding.access.interfaces import Operation, QuotaKey, ResourceType
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
-from sharding.errors import NotLeaderError, UnknownPartitionError, UnknownTopicError, UnknownTopicIdError
+from sharding.errors import NotLeaderError, StandbyError, UnknownPartitionError, UnknownTopicError, UnknownTopicIdError
 from sharding.services.inserts import InsertResult, Inserts
 from sharding.topics.configs import is_deduplicating, reads_lines
 
@@ -276,7 +276,7 @@ class InfluxEndpoints:
 def _make_response(parsed: ParsedWrite, result: InsertResult, *, is_v3: bool) -> Response:
     failures = result.failures()
     for error, _ in failures:
-        if classify_error(error).status not in PERMANENT_STATUSES:
+        if isinstance(error, StandbyError) or classify_error(error).status not in PERMANENT_STATUSES:
             stored = f"{result.accepted_count} of {len(parsed.records)} points are known to be stored."
             return problem_response(503, "SERVICE_UNAVAILABLE", f"{str(error).removesuffix('.')}. {stored}")
     if not (dropped_count := parsed.dropped_count + sum(count for _, count in failures)):

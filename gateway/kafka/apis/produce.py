@@ -37,6 +37,7 @@ from sharding.errors import (
     InvalidTimestampError,
     OutOfOrderSequenceError,
     OverloadedError,
+    StandbyError,
     TimedOutError,
 )
 from sharding.topics.batch_validation import check_in_thread, check_producible
@@ -244,6 +245,7 @@ class _ProduceOperation(msgspec.Struct, eq=False):
     topics: list[TopicProduceResponse] = []
     unfinished_count: int = 1
     has_rejection: bool = False
+    is_transaction_aborted: bool = False
     throttle_ms: int = 0
     leaders: frozenset[int] = frozenset()
     # The conditions under which batches are appended. They hold until the request yields to the event loop.
@@ -414,6 +416,11 @@ class _ProduceOperation(msgspec.Struct, eq=False):
 
     def reject_batch(self, batch: _Batch, error: Exception) -> None:
         """Reject a batch, with a retriable error if it is out of order only because its predecessor was rejected."""
+        if isinstance(error, StandbyError) and self.membership is not None and not self.is_transaction_aborted:
+            if self.context.run(self._abort_and_reject(self.membership.transactional_id, batch, error)):
+                self.unfinished_count += 1
+                return
+            error = OverloadedError("The node has too many requests in progress. Retry.")
         try:
             header = read_header(batch.content)
         except BatchError:
@@ -426,6 +433,16 @@ class _ProduceOperation(msgspec.Struct, eq=False):
                 retries.add(key, header.base_sequence, now_ms)
                 self.needs_care = True
         self.reject(batch.topic, batch.response, error)
+
+    async def _abort_and_reject(self, transactional_id: str, batch: _Batch, error: StandbyError) -> None:
+        """Abort a transaction before its producer learns of the rejection, because aiokafka would commit the rest."""
+        try:
+            await self.context.node.transaction_admin.abort_open(transactional_id)
+        except EXPECTED_ERRORS as retriable:
+            batch.on_done(retriable)
+        else:
+            self.is_transaction_aborted = True
+            batch.on_done(error)
 
     def reject(self, name: str, response: PartitionProduceResponse, error: Exception) -> None:
         self.has_rejection = True

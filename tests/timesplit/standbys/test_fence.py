@@ -6,20 +6,23 @@ from itertools import count, product
 from unittest.mock import patch
 
 import anyio
+import httpx
 import pytest
+from aiokafka import AIOKafkaProducer
+from aiokafka.errors import PolicyViolationError, ProducerFenced
 
 from query.materialized.steps import runner
 from sharding.api.groups import CommittedOffset
 from sharding.api.standbys import FollowMode, FollowRequest, PromotionMode, TakeoverRequest
 from sharding.api.transactions import OffsetCommitSpec
 from sharding.cluster.catalog_commands import DeleteTopic, SetConfig
-from sharding.errors import StandbyError
+from sharding.errors import ProducerFencedError, StandbyError
 from sharding.services.inserts import Inserts, NewRecord
 from store.records.batches import encode_batch
 from tests.support.partitions import append
 from tests.support.polling import until_true
 from tests.support.scripted_edge import ScriptedEdge
-from tests.support.standby_pair import read_all, standby_pair
+from tests.support.standby_pair import get_url, read_all, standby_pair
 from tests.support.transactions import TransactionalProducer
 from tests.support.view_node import START_MS, SUMS, serve_views
 
@@ -97,23 +100,62 @@ async def test_requests_that_passed_an_earlier_guard_are_rejected(tmp_path):
         ):
             with pytest.raises(StandbyError):
                 await request
-        await producer.end(is_commit=False)
+        await until_true(lambda: not node.transactions.describe("app").is_open, what="the abort")
         assert await read_all(pair.a, ["t"]) == await read_all(pair.b, ["t"])
 
 
-async def test_a_transaction_that_is_open_at_the_fence_can_only_end(tmp_path):
+async def test_the_fence_aborts_an_open_transaction_and_keeps_a_decided_commit(tmp_path):
     async with standby_pair(tmp_path) as pair:
         topic = await create(pair.a, "t")
         await pair.check_equal()
-        producer = TransactionalProducer(pair.a.node(1), "app")
-        await producer.init()
-        await producer.write(topic, 0, make_rows(1), pair.a.now_ms())
+        decided, opened = (TransactionalProducer(pair.a.node(1), name) for name in ("decided", "open"))
+        for number, producer in enumerate((decided, opened)):
+            await producer.init()
+            await producer.write(topic, 0, make_rows(number), pair.a.now_ms())
+        await decided.end(is_commit=True)
         await fence(pair)
-        with pytest.raises(StandbyError):
-            await producer.write(topic, 0, make_rows(2), pair.a.now_ms())
-        await producer.end(is_commit=True)
+        await decided.end(is_commit=True)
+        with pytest.raises(ProducerFencedError):
+            await opened.end(is_commit=True)
         await pair.switch()
-        assert [row.value for row in (await pair.b.read_log("t", 1))[0][2]] == [b'{"n":1}']
+        assert [row.value for row in (await pair.b.read_log("t", 1))[0][2]] == [b'{"n":0}']
+
+
+async def test_a_transaction_is_aborted_before_its_producer_learns_that_a_write_was_rejected(tmp_path):
+    """The coordinator learns of the fence too late, and the switch is cancelled before the commit."""
+    async with standby_pair(tmp_path) as pair:
+        await create(pair.a, "t")
+        await pair.check_equal()
+        producer = AIOKafkaProducer(bootstrap_servers=pair.a.addresses[1][0], transactional_id="bank")
+        await producer.start()
+        try:
+            await producer.begin_transaction()
+            await producer.send_and_wait("t", b"debit")
+            with patch.object(pair.a.node(1).transactions, "abort_all"):
+                await fence(pair)
+            with pytest.raises(PolicyViolationError):
+                await producer.send_and_wait("t", b"credit")
+            await cancel_switch(pair)
+            with pytest.raises(ProducerFenced):
+                await producer.commit_transaction()
+        finally:
+            await producer.stop()
+        assert (await pair.a.read_log("t", 1))[0][2] == []
+
+
+async def test_an_influxdb_write_that_meets_the_fence_gets_503(tmp_path):
+    async with standby_pair(tmp_path) as pair, httpx.AsyncClient(base_url=get_url(pair.a), verify=False) as client:
+        assert (await client.post("/write?db=t", content=b"cpu load=1")).status_code == 204
+        await pair.check_equal()
+        insert = Inserts.insert_batches
+
+        async def insert_after_fence(*arguments, **options):
+            await fence(pair)
+            return await insert(*arguments, **options)
+
+        with patch.object(Inserts, "insert_batches", insert_after_fence):
+            response = await client.post("/write?db=t", content=b"cpu load=2")
+        assert (response.status_code, "standby" in response.text) == (503, True)
 
 
 async def test_a_tick_between_its_fences_and_its_commit_is_dropped(tmp_path):

@@ -7,8 +7,7 @@ import pytest
 
 from sharding.api.mirrors import MirrorRequest
 from sharding.api.standbys import FollowMode, PromotionMode
-from sharding.errors import ShardingError, StandbyError
-from sharding.transactions import transaction_coordinator
+from sharding.errors import ProducerFencedError, StandbyError
 from tests.support.polling import until_true
 from tests.support.standby_faults import CrashError, crash_switch, fail_once, make_switch, run_in_background
 from tests.support.standby_pair import Messages, connect, get_url, standby_pair
@@ -28,9 +27,7 @@ def short_pauses(monkeypatch):
     for name in ("BUSY_PAUSE_S", "IDLE_PAUSE_S", "RETRY_PAUSE_S"):
         monkeypatch.setattr(following, name, 0.02)
     monkeypatch.setattr(rounds, "SWITCH_INEXACT_AFTER_S", 0)
-    monkeypatch.setattr(switching, "SILENT_WAIT_S", 0)
     monkeypatch.setattr(switching, "RETRY_PAUSE_S", 0.02)
-    monkeypatch.setattr(transaction_coordinator, "FENCED_TIMEOUT_MS", 600_000)
     monkeypatch.setattr(retry, "PAUSE_S", 0.01)
 
 
@@ -107,33 +104,7 @@ async def test_a_cancellation_and_a_switch_never_both_open_a_cluster(tmp_path):
         assert (get_role(pair.a).is_standby, get_role(pair.b).is_standby) == (True, False)
 
 
-@pytest.mark.parametrize("ending", ["commit", pytest.param("abort", marks=pytest.mark.evidence), "new producer"])
-async def test_a_switch_names_an_open_transaction_and_waits_for_it(tmp_path, ending):
-    async with standby_pair(tmp_path) as pair:
-        a = pair.a
-        topic = await create(a, "t")
-        await pair.check_equal()
-        producer = TransactionalProducer(a.node(1), "billing-3")
-        await producer.init(timeout_ms=600_000)
-        await producer.write(topic, 0, make_rows(1), a.now_ms())
-        # No cut is exact while this record lies behind the transaction.
-        await a.produce("t", 0, make_rows(2))
-        switch = asyncio.create_task(pair.switch())
-        await until_true(lambda: switch.done() or "'billing-3'" in "".join(pair.messages.lines), what="the wait")
-        assert not switch.done()
-        with pytest.raises(ShardingError, match="standby"):
-            await producer.write(topic, 0, make_rows(3), a.now_ms())
-        if ending == "new producer":
-            with suppress(ShardingError):
-                await TransactionalProducer(a.node(1), "billing-3").init()
-        else:
-            await producer.end(is_commit=ending == "commit")
-        await switch
-        assert await count_records(pair.b) == (2 if ending == "commit" else 1)
-
-
-async def test_the_fence_aborts_the_transaction_of_a_producer_that_has_exited(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(transaction_coordinator, "FENCED_TIMEOUT_MS", 1)
+async def test_the_fence_aborts_the_transaction_of_a_producer_that_has_exited(tmp_path, caplog):
     async with standby_pair(tmp_path) as pair:
         await fill(pair, "t")
         producer = TransactionalProducer(pair.a.node(1), "gone")
@@ -141,7 +112,7 @@ async def test_the_fence_aborts_the_transaction_of_a_producer_that_has_exited(tm
         await producer.write(pair.a.node(1).topics.get("t"), 0, make_rows(3), pair.a.now_ms())
         await pair.switch()
         assert await count_records(pair.b) == 2
-        assert "standby switch" in caplog.text
+        assert "timesplit standby" in caplog.text
 
 
 async def test_a_switch_succeeds_while_transactions_always_overlap(tmp_path):
@@ -154,14 +125,13 @@ async def test_a_switch_succeeds_while_transactions_always_overlap(tmp_path):
             await producer.init()
         await producers[0].write(topic, 0, make_rows(0), a.now_ms())
         await a.produce("t", 0, make_rows(0))
-        switch, count = asyncio.create_task(pair.switch()), 2
-        with suppress(StandbyError):
+        switch, count = asyncio.create_task(pair.switch()), 1
+        with suppress(StandbyError, ProducerFencedError):
             while not switch.done():
                 await producers[1].write(topic, 0, make_rows(count), a.now_ms())
-                count += 1
                 producers.reverse()
                 await producers[1].end(is_commit=True)
-        await producers[0].end(is_commit=True)
+                count += 1
         await switch
         assert await count_records(pair.b) == count
 
