@@ -202,6 +202,8 @@ def new_consumer(
         **brokers.login,
         **options,
         bootstrap_servers=brokers.addresses,
+        # A node never rewinds its own clients after a takeover, so their seeks are exact (docs/decisions/0174).
+        client_id="timesplit-cep",
         group_id=group,
         enable_auto_commit=False,
         auto_offset_reset="earliest" if group is None else "none",

@@ -42,6 +42,7 @@ from .pending_retries import PendingRetries
 from .produce_series import ProduceSeries
 from .quotas import RequestUsage
 from .redirect_limiter import RedirectLimiter
+from .stale_positions import StalePositions
 from .tls_drain import TlsDrainTransport
 from .wrong_port import send_wrong_port_response
 
@@ -94,6 +95,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.login: ConnectionLogin | None = None
         self.redirects = RedirectLimiter()
         self.retries = PendingRetries()
+        self.positions = StalePositions()
         self.fetch_state = FetchState(server.context.fetch_cache)
         self.may_forget_brokers = False
         self._has_unacknowledged_writes = False

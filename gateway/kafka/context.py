@@ -30,6 +30,7 @@ from .redirect_limiter import RedirectLimiter
 from .response_backlog import ResponseBacklog
 from .routes import Route
 from .settings import KafkaSettings
+from .stale_positions import StalePositions
 
 Buffer = bytes | bytearray | memoryview
 T = TypeVar("T")
@@ -82,6 +83,7 @@ class ResponseSink(Protocol):
     redirects: RedirectLimiter
     fetch_state: FetchState
     retries: PendingRetries
+    positions: StalePositions
     may_forget_brokers: bool
     """Whether the client has fetched, or produced outside a transaction. Metadata then omits stopped nodes."""
 

@@ -24,6 +24,7 @@ from .listener import PLAIN_LISTENER
 from .pending_retries import PendingRetries
 from .quotas import RequestUsage
 from .redirect_limiter import RedirectLimiter
+from .stale_positions import StalePositions
 
 APIS: Final = (
     "describe_configs",
@@ -73,6 +74,7 @@ class _Exchange:
         self.listener = PLAIN_LISTENER
         self.redirects = RedirectLimiter()
         self.retries = PendingRetries()
+        self.positions = StalePositions()
         self.fetch_state = FetchState(None)
         self.may_forget_brokers = False
         self.throttle_ms = 0

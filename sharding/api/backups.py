@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Annotated, Final, Protocol
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
@@ -14,6 +15,7 @@ from store.records.erasure_ledger import LedgerEntry
 from ..access.interfaces import Mechanism, ScramCredential
 from .materialized import StepQuery, ViewPosition
 from .sources import CHANNELS_MAX, GAPS_MAX, Gap
+from .transactions import SavedTransactionalId
 
 # No topic can have this name, so a restored materialized view counts as having rows of unknown origin.
 HIDDEN_SOURCE: Final = "(hidden)"
@@ -249,6 +251,8 @@ class BackupsApi(Protocol):
     async def load_sources(
         self, name: str, index: int, sources: Sequence[SavedSource], restore_id: str = ""
     ) -> None: ...
+    async def take_over(self, name: str, source_epoch: int, restore_id: str = "") -> None: ...
+    async def load_transactional_ids(self, ids: Sequence[SavedTransactionalId]) -> None: ...
     async def read_ledgers(self, name: str, after: int) -> LedgerPage: ...
     async def load_ledger(
         self, name: str, entries: Sequence[LedgerEntry], restore_id: str = "", restored_from: Sequence[str] = ()
@@ -260,3 +264,10 @@ class BackupsApi(Protocol):
         ...
 
     async def check_restored(self, name: str) -> None: ...
+
+
+class BackupHoldsApi(Protocol):
+    """See `sharding.backups.holds.BackupHolds`."""
+
+    async def hold(self, hold_id: str, topic_ids: Sequence[UUID]) -> None: ...
+    async def wait_for_release(self, topic_id: UUID) -> None: ...

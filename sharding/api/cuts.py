@@ -10,6 +10,7 @@ import msgspec
 
 from .backups import SavedView
 from .mirrored_offsets import OffsetOrigin
+from .transactions import SavedTransactionalId
 
 
 class PartitionCut(msgspec.Struct, frozen=True):
@@ -48,11 +49,13 @@ class GroupOffset(msgspec.Struct, frozen=True):
 
 
 class ClusterCut(msgspec.Struct, frozen=True):
-    """`topics` omits those that do not exist, and `offsets` those of the groups that the client may not describe."""
+    """`topics` omits those that do not exist. The client gets only the groups and ids that it may describe."""
 
     topics: list[TopicCut]
     offsets: list[GroupOffset]
     hidden_group_count: int = 0
+    transactional_ids: list[SavedTransactionalId] = []
+    hidden_id_count: int = 0
 
 
 class CutResult(msgspec.Struct, frozen=True):

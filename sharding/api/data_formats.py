@@ -37,3 +37,10 @@ NEWEST_EXPIRY_MIN_FORMAT: Final = 11
 """Time limits can also apply to a stream's open split and its newest sealed split."""
 STANDBY_MIN_FORMAT: Final = 11
 """The catalog lists its deleted topics, for a standby cluster."""
+
+# Conditions of the services
+
+TAKEOVER_MIN_FORMAT: Final = 12
+"""A promotion or a restore raises the leader epochs, and copies transactional ids. Rounds omit what has not changed."""
+BACKUP_HOLD_MIN_FORMAT: Final = 12
+"""A backup holds back DeleteRecords and compaction."""

@@ -75,6 +75,14 @@ class MirrorRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     settings: dict[str, str]
 
 
+class Succession(msgspec.Struct, frozen=True, array_like=True):
+    """Makes a copy ready for the clients of its source. See `sharding.shards.commands.takeovers.TakeOver`."""
+
+    source_epoch: int
+    may_have_lost: bool
+    tick: int
+
+
 class StandbyChanges(msgspec.Struct, frozen=True, array_like=True):
     """The changes that take effect in the same log entry as the batches of a standby's load.
 
@@ -86,6 +94,7 @@ class StandbyChanges(msgspec.Struct, frozen=True, array_like=True):
     erasures: tuple[Erasure, ...] = ()
     position: ViewPosition | None = None
     channels: bytes = b""
+    succession: Succession | None = None
 
 
 class MirrorLoad(msgspec.Struct, frozen=True, array_like=True, tag=0):

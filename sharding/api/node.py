@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from ..access.interfaces import AccessApi
-from .backups import BackupsApi
+from .backups import BackupHoldsApi, BackupsApi
 from .balancing import BalancerApi
 from .buffers import BuffersApi
 from .cluster import (
@@ -81,6 +81,8 @@ class NodeApi(Protocol):
     def erasures(self) -> ErasuresApi: ...
     @property
     def backups(self) -> BackupsApi: ...
+    @property
+    def backup_holds(self) -> BackupHoldsApi: ...
     @property
     def cuts(self) -> CutsApi: ...
     @property

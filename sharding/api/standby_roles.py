@@ -17,6 +17,13 @@ class Writer(msgspec.Struct, frozen=True):
     epoch: int
 
 
+class Skip(msgspec.Struct, frozen=True):
+    """The report of records that had expired on the primary before they were copied."""
+
+    text: str
+    time_ms: int
+
+
 class CopyProgress(msgspec.Struct, frozen=True):
     """How far a standby has come. The times are by its own clock.
 
@@ -24,7 +31,7 @@ class CopyProgress(msgspec.Struct, frozen=True):
     still does if its state has this `fingerprint`. Its groups have no offset ahead of their results if its state has
     the `offsets_fingerprint`. `contact_ms` is the time of the last round, and `change_count` that of the primary's
     catalog. `uncopied` has the reasons for the topics that do not exist here, and `stalled` for those that
-    have been waiting for a while, by name.
+    have been waiting for a while, by name. `skips` has the recent ones, and `leader_epoch` is the primary's highest.
     """
 
     complete_ms: int | None = None
@@ -35,6 +42,8 @@ class CopyProgress(msgspec.Struct, frozen=True):
     uncopied: dict[str, str] = {}
     offsets_fingerprint: bytes = b""
     stalled: dict[str, str] = {}
+    skips: dict[str, Skip] = {}
+    leader_epoch: int = 0
 
 
 class Promotion(msgspec.Struct, frozen=True):

@@ -62,13 +62,17 @@ class TakeoverRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     writer: Writer | None = None
 
 
-class ReadRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`cursor` comes from the standby. Unless it `accepts_inexact` cuts, a round without an exact one has no topics."""
+class ReadRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """`cursor` comes from the standby. Unless it `accepts_inexact` cuts, a round without an exact one has no topics.
+
+    If the cursor `is_patch`, a node that lacks the previous one rejects it, and the client then sends the whole.
+    """
 
     cursor: bytes
     accepts_inexact: bool = False
     is_switch: bool = False
     bytes_max: Annotated[int, msgspec.Meta(ge=1, le=ROUND_BYTES_MAX)] = ROUND_BYTES
+    is_patch: bool = False
 
 
 class EncodedRound(NamedTuple):
@@ -96,11 +100,13 @@ class WriteRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class TopicProblem(msgspec.Struct, frozen=True):
     """Why a topic is not copied. `is_loss` means that the primary has removed records before they were copied.
 
+    A loss `is_expiry` if the standby's retention would have removed them too, so that the copy continues by itself.
     `spans` has the first and the end offset of the records that only one side has, by partition. The text lists a few.
     """
 
     text: str
     is_loss: bool = False
+    is_expiry: bool = False
     spans: dict[int, tuple[int, int]] = {}
 
 
@@ -110,11 +116,13 @@ class RoundReport(msgspec.Struct, frozen=True, kw_only=True):
     It `is_exact` if it equals an exact cut, and otherwise the `obstacle` says why not. `is_behind` means that the next
     round should follow at once. `lags` has the number of missing offsets, by topic. `delays` end by themselves, and
     `problems` need an operator. `notices` are reported once. `switch_obstacles` prevent a switch, and
-    `open_transactions` delay it. `busy_groups` are the primary's groups that have members here.
+    `open_transactions` delay it. `busy_groups` are the primary's groups that have members here. `cursor_patch`
+    has the differences from the previous cursor, or is empty.
     """
 
     cursor: bytes
     memo: bytes
+    cursor_patch: bytes = b""
     has_round: bool = False
     has_new_access: bool = False
     is_exact: bool = False
@@ -139,6 +147,7 @@ class CopyStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A standby's topic. It has everything that the primary had at `caught_up_ms`. `ends` is empty during an outage.
 
     `was_synced` and `was_mirror` are those of `MirrorRecord`. `has_sources` means that edges deliver to it.
+    `skipped` reports the records that have recently expired on the primary before they were copied.
     """
 
     name: str
@@ -150,6 +159,7 @@ class CopyStatus(msgspec.Struct, frozen=True, kw_only=True):
     was_synced: bool = False
     was_mirror: bool = False
     has_sources: bool = False
+    skipped: str = ""
 
 
 class StandbyStatus(msgspec.Struct, frozen=True, kw_only=True):

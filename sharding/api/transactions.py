@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
+from typing import Annotated, NamedTuple, Protocol
+
+import msgspec
 
 from .groups import (
     CommittedOffset,
@@ -16,6 +18,22 @@ class ProducerIdentity(NamedTuple):
 
     producer_id: int
     epoch: int
+
+
+class SavedTransactionalId(msgspec.Struct, array_like=True, frozen=True):
+    """What another cluster needs to know of a transactional id, so that its producer can repeat its last commit.
+
+    `previous_identity` is the one that ended the last transaction, if that has raised the epoch (KIP-890).
+    """
+
+    name: Annotated[str, msgspec.Meta(min_length=1, max_length=32_767)]
+    identity: ProducerIdentity
+    previous_identity: ProducerIdentity | None
+    is_committed: bool
+
+    def __post_init__(self) -> None:
+        if not (0 <= self.identity.producer_id < 1 << 63 and 0 <= self.identity.epoch < 1 << 15):
+            raise ValueError(f"{self.identity} is out of range.")
 
 
 class OffsetCommitSpec(NamedTuple):

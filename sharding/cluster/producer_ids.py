@@ -8,8 +8,8 @@ from itertools import count
 from random import Random
 from typing import Final
 
-FIRST_IDS: Final = range(1 << 48, (1 << 62) - (1 << 48))
-"""Release 0.5 allocates lower ids, and `timesplit topics copy` uses those from 2^62 on."""
+FIRST_IDS: Final = range(1 << 48, (1 << 53) - (1 << 48))
+"""Nodes of data format 11 allocate lower ids. A JSON client that reads numbers as doubles would round higher ones."""
 
 
 class ProducerIdAllocator:

@@ -3,7 +3,7 @@
 Each component has its own module and owns its tasks. This module connects them, and `Node` starts and stops them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 import anyio
@@ -59,7 +59,9 @@ class Maintenance:
         remote: RemoteService,
         remote_reader: RemotePackReader,
         time: TimeServices,
+        is_held: Callable[[bytes], bool],
     ) -> None:
+        """`is_held` says whether a backup is waiting to read a topic, which must not be compacted meanwhile."""
         rpc, logger, barrier, now_ms = core.cluster.rpc, core.cluster.logger, core.catalog_barrier, core.now_ms
         self._node_id = core.cluster.node_id
         self._catalog = core.catalog
@@ -97,6 +99,7 @@ class Maintenance:
             rpc=rpc,
             get_configs=self._get_configs,
             find_unsent_offset=self._find_unsent_offset,
+            is_held=is_held,
             on_compacted=time.rebuild_index,
             must_wait=self._must_wait_for_seal,
             now_ms=self.common_time,

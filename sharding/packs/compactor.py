@@ -133,7 +133,7 @@ class PackRewriter:
     `shards` returns the shards whose packs are loaded. `get_configs` returns a topic's settings, or None if it was
     deleted. `temporary` protects the files of a job until they are packs. `kept_from` returns the offset below which a
     partition's records are no longer needed, and `find_unsent_offset` the one from which edge sync still needs them.
-    `on_compacted` is called with the topic's id after a compaction.
+    A topic is not compacted while it `is_held`. `on_compacted` is called with the topic's id after a compaction.
     """
 
     def __init__(  # noqa: PLR0913 - one parameter per dependency
@@ -146,6 +146,7 @@ class PackRewriter:
         temporary: TemporaryPacks,
         kept_from: Callable[[tuple[bytes, int], Chain], int],
         find_unsent_offset: Callable[[Chain], int | None],
+        is_held: Callable[[bytes], bool],
         on_compacted: Callable[[bytes], None],
         now_ms: Callable[[], int],
         limiter: anyio.CapacityLimiter,
@@ -158,6 +159,7 @@ class PackRewriter:
         self._temporary = temporary
         self._kept_from = kept_from
         self._find_unsent_offset = find_unsent_offset
+        self._is_held = is_held
         self._on_compacted = on_compacted
         self._now_ms = now_ms
         self._limiter = limiter
@@ -235,10 +237,11 @@ class PackRewriter:
         now_ms, applied = self._now_ms(), shard.applied
         seen = self._seen.get((shard.shard_id, topic_id), ())
         spare_bytes, merged_bytes = shard.disk_allowance.claimable_bytes, 0
+        may_compact = rules.is_compacted and not self._is_held(topic_id)
 
         def plan_job() -> PackJob | None:
             nonlocal seen, merged_bytes
-            plan = _plan_compaction(shard, chains, rules, packs, now_ms, unsent=unsent) if rules.is_compacted else None
+            plan = _plan_compaction(shard, chains, rules, packs, now_ms, unsent=unsent) if may_compact else None
             if plan is not None:
                 # Transactions that end after a still open one keep their frames dirty, so repeating the same compaction
                 # would gain nothing.

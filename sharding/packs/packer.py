@@ -107,6 +107,7 @@ class Packer:
         rpc: Rpc,
         get_configs: Callable[[bytes], Mapping[str, str] | None],
         find_unsent_offset: Callable[[Chain], int | None],
+        is_held: Callable[[bytes], bool],
         on_compacted: Callable[[bytes], None],
         must_wait: Callable[[Shard], bool],
         now_ms: Callable[[], int],
@@ -118,7 +119,7 @@ class Packer:
         The log of `catalog` has no records, so it is only truncated. `expire` applies retention to a shard, so that
         expired records need not be packed. `free_end(topic_id, partition)` returns the offset from which this node must
         keep records even below the log start, or None if there is no such offset. `get_configs`,
-        `find_unsent_offset` and `on_compacted` are passed to `PackRewriter`. A shard is not packed while it
+        `find_unsent_offset`, `is_held` and `on_compacted` are passed to `PackRewriter`. A shard is not packed while it
         `must_wait`.
         """
         self._shards = shards
@@ -156,6 +157,7 @@ class Packer:
             temporary=self._temporary,
             kept_from=self._kept_from,
             find_unsent_offset=find_unsent_offset,
+            is_held=is_held,
             on_compacted=on_compacted,
             now_ms=now_ms,
             limiter=anyio.CapacityLimiter(1),

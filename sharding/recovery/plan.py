@@ -19,6 +19,7 @@ from raft.interfaces import Index, Term
 from raft.storage.data_directory import NodeFile
 from raft.storage.stored_log import StoredLog
 
+from ..api.partitions import Takeover
 from ..cluster.catalog import Catalog, TopicRecord
 from ..cluster.catalog_commands import CATALOG_COMMANDS, DeleteTopic
 from ..cluster.metadata_changes import CATALOG_SHARD
@@ -183,6 +184,9 @@ def _plan(remains: _Remains, peer: Peer, release: Release, now_ms: int) -> Recov
             record_fork(catalog, topic, remains.cluster_id)
     end_transactions(shards.values(), topics, now_ms)
     rewind_offsets(shards.values(), topics)
+    for topic in topics:
+        for partition in topic.partitions:
+            partition.chain.newest.takeover = Takeover(partition.end_offset, topic.last_tick.number, now_ms)
     _report_lost_slots(catalog, logs, report)
     reconcile_objects(catalog.remote, topics, report)
     if remains.bucket is not None or catalog.remote.url:

@@ -35,6 +35,7 @@ from ..api.partitions import (
     FetchResult,
     OffsetAndTimestamp,
     ProducerDescription,
+    Takeover,
     TxnMembership,
 )
 from ..api.standby_roles import make_standby_error
@@ -79,6 +80,7 @@ from .read_barriers import ConfirmedRejections, wait_for_barrier
 from .retimer import Retimer
 from .shard import OnDone, Shard
 from .shard_state import Chain
+from .takeover_timers import end_takeover_soon
 from .timestamp_search import find_latest_in_batch, pick_latest
 from .write_split import RECOVERY_EPOCH_STEP
 
@@ -593,6 +595,17 @@ class Partition:
         is_replicated = len(self._shard.group.configuration.voters) > 1
         lossy_step = RECOVERY_EPOCH_STEP if is_replicated else 1
         return leader_epoch, self._chain.newest.end_of_epoch(leader_epoch, lossy_step)
+
+    @property
+    def takeover(self) -> Takeover | None:
+        return self._chain.newest.takeover
+
+    async def find_takeover_offset(self, takeover: Takeover) -> int:
+        self._check_leading()
+        return takeover.offset
+
+    def end_takeover_soon(self) -> None:
+        end_takeover_soon(self._shard, self._chain)
 
     def check_epoch(self, leader_epoch: int) -> None:
         if leader_epoch == -1:

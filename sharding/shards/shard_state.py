@@ -95,6 +95,7 @@ class Chain:
         "inbound",
         "index",
         "is_dropped",
+        "is_ending_takeover",
         "leases",
         "local_start",
         "outbound",
@@ -114,6 +115,8 @@ class Chain:
         self.forgotten = ForgottenSplits(splits[0].number, splits[0].first_offset)
         self.index = OffsetIndex() if index is None else index
         self.empty_batches_end = 0
+        # Leader only: see `takeover_timers`.
+        self.is_ending_takeover = False
         # The erasures that readers must apply: the open ones, and those that this replica's files may have missed.
         self.erasures: tuple[Erasure, ...] = ()
         self._open_erasures: tuple[Erasure, ...] = ()
@@ -483,6 +486,7 @@ class ShardState:
             split.aborts, split.senders = previous.aborts, previous.senders
             split.inherit_log_start(previous)
             split.inherit_ticks(previous)
+            split.inherit_epochs(previous)
             previous.forget_producers()
             chain.splits.append(split)
         self.index_producers(chain)

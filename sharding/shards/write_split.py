@@ -20,6 +20,7 @@ import msgspec
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.records.batches import TRANSACTIONAL, BatchHeader
 
+from ..api.partitions import Takeover
 from .idempotent_producers import PendingProducers, ProducerSequence, ProducerState, ProducerTable
 from .open_transactions import OpenTransaction
 from .senders import RecentSenders
@@ -27,12 +28,12 @@ from .tick_log import TickLog, TickState
 
 SAME_SHARD_EPOCHS = 0
 SKIPPED_TERMS = 100_000
-"""A recovery skips this many Raft terms, and so as many leader epochs.
+"""A recovery skips this many Raft terms, and so as many leader epochs. A promotion and a restore skip the epochs too.
 
 Clients may have seen later terms of the lost nodes than the survivor has, and they ignore lower epochs.
 """
 RECOVERY_EPOCH_STEP = SKIPPED_TERMS // 2
-"""A step of this many leader epochs shows a recovery, also from an epoch that only the lost nodes had reached."""
+"""A step of this many leader epochs shows such a skip, also from an epoch that only the lost nodes had reached."""
 NOTHING_SENT: tuple[int, str | None] = (TIMESTAMP_MS_MIN, None)
 
 
@@ -94,6 +95,7 @@ class SplitState(msgspec.Struct, array_like=True, frozen=True):
     - Queries and views also hide records below `deleted_end`, although runs may still contain them.
     - Records below `retained_from` no longer count even for ticks and merges. It never exceeds `log_start`, and -1
       means that they are equal.
+    - `takeover` is set from a forced promotion, a restore or a recovery until its consumers have had time to return.
     """
 
     next_offset: int = 0
@@ -108,6 +110,7 @@ class SplitState(msgspec.Struct, array_like=True, frozen=True):
     tick_width: int = 0
     retained_from: int = -1
     deleted_end: int = 0
+    takeover: Takeover | None = None
 
 
 class WriteSplitState(msgspec.Struct, array_like=True, frozen=True):
@@ -176,6 +179,7 @@ class WriteSplit:
         "senders",
         "size_bytes",
         "split_greatest_ms",
+        "takeover",
         "target",
         "tick_width",
         "ticks",
@@ -197,6 +201,7 @@ class WriteSplit:
         self.deleted_end = inherited.deleted_end
         self.epoch_base = inherited.epoch_base
         self.epochs = [(epoch, offset) for epoch, offset in inherited.epochs]
+        self.takeover = inherited.takeover
         self.producers = ProducerTable(inherited.producers)
         self.fence = inherited.fence
         self.fence_ms = inherited.fence_ms
@@ -358,6 +363,18 @@ class WriteSplit:
         self.retained_from = max(self.retained_from, previous.retained_from)
         self.deleted_end = max(self.deleted_end, previous.deleted_end)
 
+    def inherit_epochs(self, previous: "WriteSplit") -> None:
+        """Adopt the previous split's takeover and skipped epochs, which may have changed since `Open` was proposed."""
+        self.takeover = previous.takeover
+        if (epoch := previous.leader_epoch(self.open_term)) - self.epoch_base >= RECOVERY_EPOCH_STEP:
+            self.epoch_base, self.epochs = epoch, [*previous.epochs]
+
+    def skip_epochs(self, term: int, source_epoch: int) -> None:
+        """Continue far above this partition's leader epoch, and above that of the partition which it replaces."""
+        self.epoch_base += max(0, source_epoch - self.leader_epoch(term)) + SKIPPED_TERMS
+        # A consumer's epoch may be one of the other cluster, to which the earlier changes of leaders here mean nothing.
+        self.epochs = [(0, first_offset) for _, first_offset in self.epochs[:1]]
+
     def raise_log_start(self, offset: int, *, is_deletion: bool) -> None:
         """Advance the log start to `offset`, but never past the high watermark."""
         offset = min(offset, self.committed_offset)
@@ -396,6 +413,7 @@ class WriteSplit:
             tick_width=self.tick_width,
             retained_from=self.retained_from,
             deleted_end=self.deleted_end,
+            takeover=self.takeover,
         )
 
     def forget_producers(self) -> None:

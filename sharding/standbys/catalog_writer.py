@@ -13,6 +13,7 @@ from ..backups.cuts import is_registry
 from ..cluster.catalog import TopicRecord
 from ..errors import ShardingError
 from ..topics.configs import becomes_stream, is_compacted, is_restoring
+from ..topics.standby_rules import select_local_settings
 from .context import GONE_BACK
 from .copy_rules import (
     find_binding_problem,
@@ -80,6 +81,8 @@ class CatalogWrite(TopicsStage):
         by_name = {source.record.name: source for source in sources}
         differing = await self._compare_last_records(sources)
         for copy in self._local.records:
+            if copy.name in self._outcomes.omitted:
+                continue
             source, source_id = by_name.get(copy.name), UNBOUND if copy.mirror is None else copy.mirror.topic_id
             if source_id in deleted_ids:
                 await self._copiers.topics.delete(self._writer, copy)
@@ -156,12 +159,18 @@ class CatalogWrite(TopicsStage):
         is_first_copy = copy.topic_id not in self._catalog.caught_up_ms and _is_created(copy)
         # A first copy has promised no records, but a missed tombstone would leave a key that the primary lacks.
         is_harmless = is_first_copy and not is_compacted(copy.configs)
-        if problem.is_loss and (is_harmless or copy.name in self._request.accepted_losses):
+        if problem.is_loss and (is_harmless or problem.is_expiry or copy.name in self._request.accepted_losses):
             assert source is not None
-            outcomes.notices.append(f"Topic {copy.name!r} continues without the records that the primary has removed.")
+            if problem.is_expiry:
+                outcomes.skips[copy.name] = problem.text
+            cause = f" {problem.text}" if problem.is_expiry else ""
+            outcomes.notices.append(
+                f"Topic {copy.name!r} continues without the records that the primary has removed.{cause}"
+            )
             has_stale_keys = is_compacted(copy.configs) and not is_first_copy
             if not has_stale_keys and self._local.get_tick(copy.topic_id) >= source.expired_tick:
                 return
+            outcomes.local_settings[copy.name] = select_local_settings(copy.configs)
         elif copy.name in self._request.discarded:
             outcomes.notices.append(f"Topic {copy.name!r} was deleted here, and is copied again if the primary has it.")
         elif any(ends) or problem.is_loss or (source is None and not is_registry(copy)):
@@ -175,7 +184,9 @@ class CatalogWrite(TopicsStage):
         if self._outcomes.is_stopped(name):
             return
         if copy is None and source.start is not None and not is_restoring(source.record.configs):
-            await self._copiers.topics.create(self._writer, source, self._outcomes.notices)
+            settings = self._outcomes.local_settings.get(name)
+            await self._copiers.topics.create(self._writer, source, settings, self._outcomes.notices)
+            self._outcomes.local_settings.pop(name, None)
         elif copy is None:
             self._outcomes.delays[name] = source.delay or "It is copied in the next round."
         else:

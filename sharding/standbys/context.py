@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Iterable
-from hashlib import blake2b
 from typing import Final, Protocol, TypeVar
 
 import msgspec
@@ -94,10 +93,6 @@ async def gather_outcomes(calls: Iterable[Awaitable[T]]) -> list[T | ShardingErr
                 return error
 
     return await asyncio.gather(*map(run, calls))
-
-
-def compute_checksum(value: object) -> bytes:
-    return blake2b(msgspec.msgpack.encode(value), digest_size=16).digest()
 
 
 def decode_message(content: bytes | memoryview, kind: type[T]) -> T:

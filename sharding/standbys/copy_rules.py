@@ -34,11 +34,11 @@ def make_surplus(name: str, subject: str, source_ends: Sequence[int], ends: Sequ
     return replace(make_divergence(name, f"{subject} lacks {offsets}."), spans=spans)
 
 
-def make_expiry(name: str, spans: Spans) -> TopicProblem | None:
+def make_expiry(spans: Spans) -> TopicProblem | None:
     if not spans:
         return None
-    cause = f"Records have expired on the primary before they were copied: {format_spans(spans, LISTED_SPANS_MAX)}."
-    return replace(make_loss(name, cause), spans=spans)
+    cause = f"Records have expired on the primary before they were copied: {format_spans(spans, len(spans))}."
+    return TopicProblem(cause, is_loss=True, is_expiry=True)
 
 
 def find_binding_problem(
@@ -75,10 +75,10 @@ def find_loss(copy: TopicRecord, tick: int, source: TopicRound, behind_ms: int) 
     """Return what the primary has removed before it was copied. The copy was last complete `behind_ms` ago."""
     if tick < source.expired_tick:
         cause = "Retention or DeleteRecords has removed a part of its history on the primary before it was copied."
-        return make_loss(copy.name, cause)
+        return TopicProblem(cause, is_loss=True, is_expiry=True)
     lost = {one.index: (one.offset, one.lost_end) for one in source.records if one.offset < one.lost_end}
     if lost:
-        return make_expiry(copy.name, lost)
+        return make_expiry(lost)
     configs = source.record.configs
     may_miss_tombstones = is_compacted(configs) and behind_ms >= get_int_config(configs, "delete.retention.ms")
     if may_miss_tombstones and any(records.has_removed for records in source.records):
@@ -113,4 +113,4 @@ def find_loss_before_stream(copy: TopicRecord, ends: Sequence[int], source: Topi
         lost_end = min(first, reading.retained_from)
         if max(end, reading.deleted_end) < lost_end:
             lost[index] = end, lost_end
-    return make_expiry(copy.name, lost)
+    return make_expiry(lost)

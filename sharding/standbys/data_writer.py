@@ -131,6 +131,10 @@ class DataWrite(TopicsStage):
             present = self._local.partitions[copy.topic_id]
             held = hold_log_start(source, self._get_sealed_tick(copy))
             loads += [(copy.name, load) for load in list_loads(self._catalog, self._writer, copy, present, held)]
+            if self._get_sealed_tick(copy) < source.sealed_tick:
+                outcomes.unfinished.add(copy.name)
+        # A log start waits for the seal, so a load may have to be repeated.
+        outcomes.unfinished.update(name for name, _ in loads)
         failed: set[str] = set()
         for (name, load), result in zip(loads, await self._load([load for _, load in loads]), strict=True):
             if result.error or result.end_offset < load.end_offset:

@@ -3,7 +3,10 @@
 import msgspec
 
 from ..api.cuts import GroupOffset
+from ..api.transactions import SavedTransactionalId
+from ..backups.cut_readings import IdMark
 from .ledger_pages import LedgerCursor
+from .settlements import Settlement
 
 
 class CopyMemo(msgspec.Struct, frozen=True):
@@ -27,18 +30,31 @@ class CopyMemo(msgspec.Struct, frozen=True):
 class SettledCut(msgspec.Struct, frozen=True):
     """A cut's offsets, which must wait until each copy has the `ends` and the `ticks` that were settled at `read_ms`.
 
-    Both are by the id of the primary's topic.
+    Both are by the id of the primary's topic. The cut has left out the offsets of the `omitted_groups`. Its
+    transactional ids wait too, because their commits refer to the same records.
     """
 
     read_ms: int
     offsets: list[GroupOffset] | None
     ends: dict[bytes, list[int]]
     ticks: dict[bytes, int]
+    omitted_groups: dict[str, Settlement] = {}
+    changed_ids: list[SavedTransactionalId] = []
+    id_marks: dict[int, IdMark] = {}
 
 
 class Memo(msgspec.Struct, frozen=True):
-    """`issued_ms` is the time of the report. `copies` is by the id of the copy."""
+    """`issued_ms` is the time of the report, and `cursor_id` the checksum of its cursor.
+
+    `copies` is by the id of the copy, and `settled_topics` by that of its source. `local_settings` are those of the
+    topics that are copied again, by name.
+    """
 
     issued_ms: int = 0
     copies: dict[bytes, CopyMemo] = {}
     waiting: SettledCut | None = None
+    cursor_id: bytes = b""
+    settled_topics: dict[bytes, Settlement] = {}
+    settled_groups: dict[str, Settlement] = {}
+    id_marks: dict[int, IdMark] = {}
+    local_settings: dict[str, dict[str, str]] = {}

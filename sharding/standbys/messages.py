@@ -12,7 +12,8 @@ from ..access.state import AccessRules
 from ..api.backups import Origin, TickRecord
 from ..api.cuts import GroupOffset
 from ..api.materialized import ViewPosition
-from ..backups.cut_readings import PartitionReading
+from ..api.transactions import SavedTransactionalId
+from ..backups.cut_readings import IdMark, PartitionReading
 from ..cluster.catalog import TopicRecord
 from ..cluster.sync_catalog import SourceRecord
 from .ledger_pages import LedgerCursor, LedgerPage
@@ -60,7 +61,9 @@ class Receipt(msgspec.Struct, array_like=True, frozen=True):
 class Cursor(msgspec.Struct, frozen=True, kw_only=True):
     """The standby's request for a round. `unbound` has the positions of a former primary's topics, by name.
 
-    `returned` has the erasures of those topics that the primary may lack.
+    `returned` has the erasures of those topics that the primary may lack. The round leaves out the `settled_topics` and
+    `settled_groups` that still have these checksums (`settlements`). It has the transactional ids that have changed
+    after the `id_marks`. Those are None if the standby's data format has none of this.
     """
 
     standby_id: str
@@ -70,6 +73,9 @@ class Cursor(msgspec.Struct, frozen=True, kw_only=True):
     positions: dict[bytes, CopyPosition]
     unbound: dict[str, CopyPosition]
     returned: list[ReturnedPage] = []
+    settled_topics: dict[bytes, bytes] = {}
+    settled_groups: dict[str, bytes] = {}
+    id_marks: dict[int, IdMark] | None = None
 
 
 class TopicStart(msgspec.Struct, frozen=True):
@@ -117,6 +123,7 @@ class TopicRound(msgspec.Struct, frozen=True, kw_only=True):
 
     The ledger's entries up to number `read_after_number` hid their records before this round's were read.
     `is_whole` means that the round brings the copy up to the cut. `receipt` is for the topic's predecessor.
+    A topic has a `checksum` if the round has nothing for it, which lasts while that stays the same.
     """
 
     record: TopicRecord
@@ -140,6 +147,7 @@ class TopicRound(msgspec.Struct, frozen=True, kw_only=True):
     read_after_number: int = 0
     placeholder_salt: bytes = b""
     is_whole: bool = False
+    checksum: bytes = b""
 
 
 class Round(msgspec.Struct, frozen=True, kw_only=True):
@@ -147,7 +155,10 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
 
     The cut is exact unless it has an `obstacle`, and it may then lack offsets. Without `topics`, the standby has
     refused such a cut. `access` is None if the standby has the same. `deleted_ids` has those of the cursor's topics
-    that a client has deleted. The offsets are compressed, because each round repeats all of them.
+    that a client has deleted. The offsets are compressed, and `group_checksums` has their groups.
+
+    If the round `omits_settled` topics and groups, `missing_ids` and `missing_groups` are those that the primary lacks.
+    `leader_epoch` is the highest in the round's topics.
     """
 
     primary_id: str
@@ -157,6 +168,13 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
     topics: list[TopicRound] | None = None
     deleted_ids: list[bytes] = []
     packed_offsets: bytes | None = None
+    group_checksums: dict[str, bytes] = {}
+    omits_settled: bool = False
+    missing_ids: list[bytes] = []
+    missing_groups: list[str] = []
+    changed_ids: list[SavedTransactionalId] = []
+    id_marks: dict[int, IdMark] = {}
+    leader_epoch: int = 0
 
 
 def pack_offsets(offsets: Sequence[GroupOffset]) -> bytes:

@@ -15,7 +15,7 @@ from ..cluster.catalog import Catalog, TopicRecord
 from ..errors import ShardingError
 from .context import StandbyNode
 from .ledger_pages import LedgerPage, compute_page_size, exceeds_known, is_later_than_known
-from .local_state import read_local_state
+from .local_state import LocalReader
 from .memos import CopyMemo
 from .messages import Cursor, Receipt, ReturnedPage
 
@@ -88,7 +88,7 @@ async def _find_shared_ends(node: StandbyNode, record: TopicRecord) -> Sequence[
     if record.mirror is not None and record.mirror.promoted_ends:
         return record.mirror.promoted_ends
     # A partition had no leader at the promotion. Erasing later records of a key is better than keeping earlier ones.
-    local = await read_local_state(node)
+    local = await LocalReader(node).read()
     if record.topic_id not in local.partitions:
         raise ShardingError(local.obstacle)
     return local.list_ends(record.topic_id)

@@ -8,10 +8,11 @@ thing that it refers to:
 3. the erasures, and the users and ACLs, which are therefore at least as new as the records.
 
 A deletion hides records below the cut while their replacements go above it. An attempt that overlaps one is repeated.
+The cut has every topic and group, but the round leaves out those that are settled (`settlements`).
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -19,11 +20,14 @@ from msgspec.structs import replace
 from ..access.state import AccessState
 from ..api.standby_roles import describe_other_primary
 from ..api.standbys import ReadRequest
-from ..backups.cuts import ATTEMPT_PAUSE_S, is_registry
+from ..backups.checksums import compute_checksum
+from ..backups.cuts import ATTEMPT_PAUSE_S, CutReadings, is_registry
+from ..backups.offset_tables import OffsetDecoder
 from ..cluster.catalog import TopicRecord
 from ..errors import ClosingError, InvalidRequestError, ShardingError
 from ..topics.configs import is_restoring, makes_runs
-from .context import StandbyNode, compute_checksum, decode_message, gather_outcomes, list_user_topics
+from .context import StandbyNode, decode_message, gather_outcomes, list_user_topics
+from .cursor_patches import CursorPatch, RecentCursors
 from .ledger_pages import LedgerCursor, LedgerPage, compute_page_size, read_page
 from .messages import Cursor, Receipt, Round, TopicRound, pack_offsets
 from .record_reads import RecordReader
@@ -47,10 +51,12 @@ class RoundReader:
         self._rules = rules
         self._records = records
         self._ticks = ticks
-        self._delays_commits = False
+        self._needed_delay = False
+        self._decoder = OffsetDecoder()
+        self._cursors = RecentCursors()
 
     async def read(self, request: ReadRequest) -> Round:
-        cursor = decode_message(request.cursor, Cursor)
+        cursor = self._decode_cursor(request)
         await self._access.catalog_barrier()
         self._check_roles(cursor, is_switch=request.is_switch)
         receipts: dict[bytes, Receipt] = {}
@@ -61,11 +67,23 @@ class RoundReader:
             return found
         return replace(found, topics=[replace(one, receipt=receipts.get(one.record.topic_id)) for one in found.topics])
 
+    def _decode_cursor(self, request: ReadRequest) -> Cursor:
+        if request.is_patch:
+            patch = decode_message(request.cursor, CursorPatch)
+            cursor_id, cursor = patch.cursor_id, self._cursors.apply_patch(patch)
+        else:
+            cursor_id, cursor = compute_checksum(request.cursor), decode_message(request.cursor, Cursor)
+        if cursor is None:
+            raise InvalidRequestError("This node lacks the previous cursor. Send the whole one.")
+        self._cursors.add(cursor_id, cursor)
+        return cursor
+
     async def _read_cut(self, cursor: Cursor, request: ReadRequest) -> Round:
         obstacle = ""
         for attempt in range(ATTEMPTS_MAX):
             # A cluster with few commits needs no delay, and one that has just needed it will need it again.
-            delays_commits, self._delays_commits = attempt > 0 or self._delays_commits, attempt == 1
+            delays_commits = attempt > 0 or self._needed_delay
+            self._needed_delay = attempt == 1
             try:
                 return await self._attempt(cursor, request, delays_commits=delays_commits)
             except ClosingError:
@@ -94,6 +112,8 @@ class RoundReader:
         plans = [self._make_plan(record, cursor) for record in listed if not is_restoring(record.configs)]
         readings = await self._node.cuts.read(
             [plan.record for plan in plans],
+            self._decoder,
+            cursor.id_marks,
             delays_commits=delays_commits or request.accepts_inexact,
             accepts_inexact=request.accepts_inexact,
             wants_channels=True,
@@ -104,6 +124,10 @@ class RoundReader:
         if obstacle and not request.accepts_inexact:
             raise _InexactRoundError(obstacle)
 
+        # A switch needs every topic, because any of them may be an obstacle to it.
+        omits_settled = cursor.id_marks is not None and not request.is_switch
+        if omits_settled:
+            plans = [plan for plan in plans if not self._is_settled(plan, cursor)]
         share_tick_bytes(plans, request.bytes_max)
         await gather_outcomes([self._read_ticks(plan) for plan in plans])
         results = await self._records.read([one for plan in plans for one in plan.list_queries()], request.bytes_max)
@@ -120,17 +144,37 @@ class RoundReader:
         topics: dict[str, TopicRound] = {}
         for plan in plans:
             topics[plan.record.name] = self._make_topic_round(plan, topics)
-        restoring = [TopicRound(record=record, delay=RESTORING) for record in listed if record.name not in topics]
+        restoring = [TopicRound(record=record, delay=RESTORING) for record in listed if is_restoring(record.configs)]
         rules = self._rules.export_rules()
-        return Round(
+        found = Round(
             primary_id=self._node.cluster_id,
             change_count=self._catalog.change_count,
             obstacle=obstacle,
             access=None if compute_checksum(rules) == cursor.access_checksum else rules,
             topics=[*topics.values(), *restoring],
             deleted_ids=sorted(cursor.positions.keys() & self._catalog.deleted_topic_ids),
-            packed_offsets=None if readings.obstacle else pack_offsets(readings.offsets),
+            omits_settled=omits_settled,
+            missing_ids=sorted(cursor.settled_topics.keys() - {record.topic_id for record in listed}),
+            leader_epoch=max((reading.leader_epoch for plan in plans for reading in plan.cut), default=0),
         )
+        return _add_groups(found, readings, cursor.settled_groups if omits_settled else {})
+
+    def _is_settled(self, plan: TopicPlan, cursor: Cursor) -> bool:
+        known = cursor.settled_topics.get(plan.record.topic_id)
+        is_present = plan.record.topic_id in self._catalog.topics
+        return known is not None and is_present and not plan.delay and self._compute_checksum(plan) == known
+
+    def _compute_checksum(self, plan: TopicPlan) -> bytes:
+        """Summarize everything on which a topic's part of a round depends."""
+        topic_id, topics, sync = plan.record.topic_id, self._node.time.topics, self._catalog.sync
+        record, history = self._catalog.topics[topic_id], topics.get_history(topics.get(topic_id))
+        position = plan.view_position
+        if record.materialized is not None and position is not None:
+            position = self._node.materialized.mark_deletions(record.materialized, position)
+        from_cut = plan.position, plan.cut, plan.cut_tick, position
+        from_history = history.origin[0].number, history.boundary.number, self._catalog.get_ledger(topic_id).number
+        from_sync = topic_id in sync.destinations, dict(sync.get_sources(topic_id))
+        return compute_checksum((record, from_cut, from_history, from_sync))
 
     def _make_plan(self, record: TopicRecord, cursor: Cursor) -> TopicPlan:
         position, ledger = cursor.positions.get(record.topic_id), self._catalog.get_ledger(record.topic_id)
@@ -167,6 +211,8 @@ class RoundReader:
             position = self._node.materialized.mark_deletions(definition, position)
         if erasures.has_more or deletions.has_more:
             plan.delay = plan.delay or "Its erasures are being copied."
+        has_entries = any(page.new or page.repeated for page in (erasures, deletions))
+        is_idle = plan.is_idle and not has_entries and plan.record == record
         return TopicRound(
             record=record,
             expired_tick=history.origin[0].number,
@@ -189,6 +235,7 @@ class RoundReader:
             read_after_number=plan.ledger_number,
             placeholder_salt=next(iter(self._catalog.get_ledger(record.topic_id).salts), record.topic_id),
             is_whole=plan.is_whole,
+            checksum=self._compute_checksum(plan) if is_idle else b"",
         )
 
     def _read_ledger(self, record: TopicRecord, plan: TopicPlan) -> tuple[LedgerPage, LedgerPage]:
@@ -201,6 +248,21 @@ class RoundReader:
         # The deletions of a view's refreshes take effect together with its rows, so they cannot be sent ahead.
         size = size if record.materialized is None else len(ledger)
         return erasures, read_page(ledger, deleted, size, has_deletions=True, repeats=plan.is_whole)
+
+
+def _add_groups(found: Round, readings: CutReadings, settled: Mapping[str, bytes]) -> Round:
+    """Add the offsets of the groups that are not settled, and the transactional ids that have changed."""
+    if (table := readings.offsets) is None:
+        return found
+    checksums = {group: checksum for group, checksum in table.checksums.items() if settled.get(group) != checksum}
+    return replace(
+        found,
+        packed_offsets=pack_offsets([offset for group in checksums for offset in table.groups[group].offsets]),
+        group_checksums=checksums,
+        missing_groups=sorted(settled.keys() - table.checksums.keys()),
+        changed_ids=readings.changed_ids,
+        id_marks=readings.id_marks,
+    )
 
 
 def _identify(records: Sequence[TopicRecord]) -> set[tuple[bytes, bool]]:

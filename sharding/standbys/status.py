@@ -9,18 +9,18 @@ from ..api.standby_roles import Promotion
 from ..api.standbys import CopyStatus, StandbyStatus
 from ..cluster.catalog import TopicRecord
 from .context import StandbyNode
-from .local_state import LocalState, read_local_state
+from .local_state import LocalReader, LocalState
 
 SETTLING_S: Final = 2.0
 RETRY_PAUSE_S: Final = 0.02
 KEPT_PROBLEMS_MAX: Final = 100
 
 
-async def read_settled_state(node: StandbyNode) -> LocalState:
+async def read_settled_state(node: StandbyNode, reader: LocalReader) -> LocalState:
     """Read the standby's state, if possible between two rounds."""
     deadline_s = asyncio.get_running_loop().time() + SETTLING_S
     while True:
-        local = await read_local_state(node)
+        local = await reader.read()
         fingerprint = node.shard_access.catalog.role.progress.fingerprint
         is_settled = fingerprint in {b"", local.compute_fingerprint()}
         if is_settled or asyncio.get_running_loop().time() >= deadline_s:
@@ -109,6 +109,7 @@ def _describe_copy(node: StandbyNode, local: LocalState, record: TopicRecord) ->
         # The time of each topic is stored less often than that of the cluster.
         caught_up_ms=stored_ms and max(stored_ms, catalog.role.progress.complete_ms or 0),
         problem=text if problem is None else problem.text,
+        skipped="" if (skip := catalog.role.progress.skips.get(record.name)) is None else skip.text,
         was_synced=record.mirror is not None and record.mirror.was_synced,
         was_mirror=record.mirror is not None and record.mirror.was_mirror,
         has_sources=bool(catalog.sync.get_sources(record.topic_id)),

@@ -14,7 +14,7 @@ from ..cluster.core import ClusterCore
 from ..cluster.standby_commands import DeleteCopy, FollowSources, FollowTopic, adopt_fields, check_writer
 from ..errors import InvalidConfigError
 from ..topics.configs import ICEBERG, REMOTE_STORAGE, has_iceberg_table, is_compacted, is_tiered, makes_runs
-from ..topics.standby_rules import STORAGE_PREFIXES, is_local_setting
+from ..topics.standby_rules import STORAGE_PREFIXES, is_local_setting, select_local_settings
 from .context import StandbyNode, submit
 from .messages import TopicRound
 
@@ -38,7 +38,10 @@ class TopicCopier:
         self._catalog = core.catalog
         self._random = random
 
-    async def create(self, writer: Writer, source: TopicRound, notices: list[str]) -> None:
+    async def create(
+        self, writer: Writer, source: TopicRound, settings: dict[str, str] | None, notices: list[str]
+    ) -> None:
+        """`settings` are the local ones of the copy that this one replaces."""
         assert source.start is not None, "A new copy needs its first offsets."
         original, now_ms = source.record, self._core.now_ms()
         replicas = min(original.replication_factor, self._core.cluster.count_failure_domains())
@@ -48,7 +51,7 @@ class TopicCopier:
             topic_id=UUID(bytes=self._random.randbytes(16), version=4).bytes,
             name=original.name,
             replication_factor=replicas,
-            configs=self._choose_local_settings(original, notices),
+            configs=self._choose_local_settings(original, notices) if settings is None else settings,
             created_ms=now_ms,
             shards=(0,) * original.partition_count,
             first_offsets=tuple(source.start.first_offsets),
@@ -60,7 +63,7 @@ class TopicCopier:
         await self._follow_sources(writer, empty.topic_id, source)
 
     def _choose_local_settings(self, original: TopicRecord, notices: list[str]) -> dict[str, str]:
-        configs = {name: text for name, text in original.configs.items() if is_local_setting(name)}
+        configs = select_local_settings(original.configs)
         settings = self._node.remote.storage.settings
         if is_tiered(configs) and not settings.bucket:
             notices.append(
@@ -96,7 +99,7 @@ class TopicCopier:
         original = source.record
         assert copy.mirror is not None, "Every topic of a standby has a source."
         configs = {name: text for name, text in original.configs.items() if not is_local_setting(name)}
-        configs |= {name: text for name, text in copy.configs.items() if is_local_setting(name)}
+        configs |= select_local_settings(copy.configs)
         mirror = replace(copy.mirror, topic_id=str(UUID(bytes=original.topic_id)), expired_tick=source.expired_tick)
         mirrors_kafka = original.is_mirror and not original.is_standby
         mirror = replace(mirror, was_synced=source.has_destination, was_mirror=mirrors_kafka)

@@ -11,7 +11,7 @@ from ..cluster.standby_commands import check_writer
 from ..errors import InvalidConfigError, InvalidRequestError, ShardingError
 from .context import StandbyNode, gather_outcomes
 from .copy_rules import make_divergence
-from .local_state import LocalState
+from .local_state import LocalReader, LocalState
 from .memos import CopyMemo
 from .messages import TopicRound
 from .record_reads import RecordReader
@@ -25,6 +25,7 @@ LOAD_ATTEMPTS_MAX: Final = 8
 @dataclass(frozen=True)
 class Copiers:
     node: StandbyNode
+    local: LocalReader
     topics: TopicCopier
     records: RecordReader
     ticks: TickCopier
@@ -32,9 +33,17 @@ class Copiers:
 
 @dataclass
 class TopicOutcomes:
-    """What a round has done with the topics, by name. `whole` have reached the cut, and `memos` is by copy id."""
+    """What a round has done with the topics, by name. `whole` have reached the cut, and `memos` is by copy id.
+
+    The `omitted` topics were not in the round. `unfinished` ones may have work left for the next, although they are
+    whole. `skips` reports expired records, and `local_settings` is that of the memo.
+    """
 
     memos: dict[bytes, CopyMemo]
+    local_settings: dict[str, dict[str, str]]
+    omitted: set[str] = field(default_factory=set[str])
+    unfinished: set[str] = field(default_factory=set[str])
+    skips: dict[str, str] = field(default_factory=dict[str, str])
     problems: dict[str, TopicProblem] = field(default_factory=dict[str, TopicProblem])
     delays: dict[str, str] = field(default_factory=dict[str, str])
     notices: list[str] = field(default_factory=list[str])

@@ -174,6 +174,13 @@ class TopicPlan:
         cut_ends = [reading.offsets.stable_end for reading in self.cut]
         return not self.delay and last_tick == self.cut_tick and self.list_ends() == cut_ends
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether the copy was at the cut before this round, with nothing to compare and no open transaction."""
+        has_work = bool(self.records or self.ticks) or self.totals is not None or self.start is not None
+        has_open_transaction = any(one.offsets.stable_end < one.offsets.end_offset for one in self.cut)
+        return self.is_whole and not has_work and not has_open_transaction
+
     def find_blocked_partition(self) -> int | None:
         """Return a partition in which an open transaction precedes records that are settled."""
         return next((one.key[1] for one in self.cut if one.settled_end > one.offsets.stable_end), None)

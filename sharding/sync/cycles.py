@@ -26,9 +26,9 @@ from ..api.streams import StreamsApi
 from ..api.topics import Topic
 from ..shards.outbound_channel import OutboundChannel
 from ..streams.local_topics import LocalTopics
+from ..streams.stored_records import iter_records
 from .messages import Delivery
 from .sealed_history import SealedHistory
-from .stored_records import iter_records, select_offsets
 
 # A delivery has several paths only if several hops use this topic's source name.
 PATHS_MAX: Final = 64
@@ -114,8 +114,8 @@ class CycleFinder:
         for one in suspects:
             places.setdefault(one.partition, {})[one.offset] = one
         for partition, by_offset in places.items():
-            query = EventsQuery(span=span, conditions=select_offsets(partition, min(by_offset), max(by_offset) + 1))
-            async with aclosing(iter_records(self.streams.get(topic.name), query)) as pages:
+            spans = {partition: range(min(by_offset), max(by_offset) + 1)}
+            async with aclosing(iter_records(self.streams.get(topic.name), EventsQuery(span=span), spans)) as pages:
                 async for page in pages:
                     matches = (is_copy(by_offset[own.offset], own) for own in page if own.offset in by_offset)
                     if not await anyio.to_thread.run_sync(all, matches):
@@ -131,8 +131,8 @@ class CycleFinder:
             span = TimeRange(first_ms=found.timestamp_ms, end_ms=found.timestamp_ms + 1)
         else:
             return None
-        query = EventsQuery(span=span, conditions=select_offsets(partition, offset, offset + 1), limit_count=1)
-        async with aclosing(iter_records(self.streams.get(topic.name), query)) as pages:
+        query, spans = EventsQuery(span=span, limit_count=1), {partition: range(offset, offset + 1)}
+        async with aclosing(iter_records(self.streams.get(topic.name), query, spans)) as pages:
             return page[0] if (page := await anext(pages, None)) else None
 
 

@@ -21,9 +21,9 @@ from ..api.sources import SOURCE_HEADER
 from ..api.streams import StreamApi
 from ..errors import OverloadedError
 from ..shards.partition import Partition
+from ..streams.stored_records import iter_records
 from ..topics.configs import get_config, is_compacted
 from .origin import add_member
-from .stored_records import iter_records
 
 TRANSACTION_POLLS_MAX: Final = 50
 TRANSACTION_POLL_S: Final = 0.1

@@ -18,8 +18,8 @@ from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 from ..api.streams import StreamApi
 from ..shards.write_split import WriteSplit
 from ..streams.local_topics import LocalTopics
+from ..streams.stored_records import find_stored_offsets, iter_records, list_splits, open_offsets
 from .record_codec import RECORDS_MAX
-from .stored_records import iter_records, open_batches, select_offsets
 
 STEPS_MAX: Final = 1_024
 
@@ -45,10 +45,8 @@ class SealedHistory:
 
     def iter_splits(self, first: int, end: int) -> Iterator[tuple[SplitManifest, range]]:
         """Yield the splits that may have offsets in a range, oldest first, with the bounds of all their offsets."""
-        for manifest in self._manifests if first < end else ():
-            for part in manifest.parts[self._partition : self._partition + 1]:
-                if part.intervals and part.intervals[0][0] < end and first < part.intervals[-1][1]:
-                    yield manifest, range(part.intervals[0][0], part.intervals[-1][1])
+        for manifest in list_splits(self._manifests, {self._partition: range(first, end)}):
+            yield manifest, find_stored_offsets(manifest, self._partition)
 
     def find_first_offset(self, log_start: int) -> int:
         """Return the lowest offset of the runs and the log, even if DeleteRecords hides it."""
@@ -107,19 +105,14 @@ class SealedHistory:
         if not self._steps.start <= offset < self._steps.stop:
             await self._scan(stream, offset, self.find_split_end(offset, end_max))
         end = self.find_split_end(offset, min(offset + RECORDS_MAX, self._steps.stop))
-        conditions = select_offsets(self._partition, offset, end)
-        query = EventsQuery(span=self.find_span(offset, end), conditions=conditions, order=Order.ARRIVAL)
-        return end, iter_records(stream, query, self._list_numbers(offset, end))
-
-    def _list_numbers(self, first: int, end: int) -> frozenset[int]:
-        return frozenset(one.number for one, _ in self.iter_splits(first, end))
+        query = EventsQuery(span=self.find_span(offset, end), order=Order.ARRIVAL)
+        return end, iter_records(stream, query, {self._partition: range(offset, end)}, self._manifests)
 
     async def _scan(self, stream: StreamApi, first: int, end: int) -> None:
         steps = range(first, end, (end - first) // STEPS_MAX + 1)
         least_ms, greatest_ms = (np.full(len(steps), one, np.int64) for one in (TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN))
-        conditions = select_offsets(self._partition, first, end)
-        query = EventsQuery(span=self.find_span(first, end), conditions=conditions, columns=EVENT_KEY_COLUMNS)
-        async with await open_batches(stream, query, self._list_numbers(first, end)) as batches:
+        query, spans = EventsQuery(columns=EVENT_KEY_COLUMNS), {self._partition: range(first, end)}
+        async with await open_offsets(stream, spans, query, self._manifests) as batches:
             async for batch in batches:
                 timestamps, _, offsets = read_event_keys(batch)
                 rows = (offsets - first) // steps.step

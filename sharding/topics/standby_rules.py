@@ -25,6 +25,10 @@ def is_local_setting(name: str) -> bool:
     return name.startswith(STORAGE_PREFIXES) or name in PLACEMENT_SETTINGS
 
 
+def select_local_settings(configs: Mapping[str, str]) -> dict[str, str]:
+    return {name: text for name, text in configs.items() if is_local_setting(name)}
+
+
 def list_followed_changes(configs: Mapping[str, str], changes: Iterable[tuple[str, str | None]]) -> list[str]:
     """Return the settings that would get another value, although a standby has them from its primary."""
     return [name for name, text in changes if configs.get(name) != text and not is_local_setting(name)]

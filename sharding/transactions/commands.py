@@ -3,8 +3,9 @@
 The leader adds its clock time and a spare producer id. Each command for a single transactional id returns a `Decision`.
 """
 
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, Final
 
+from ..api.transactions import SavedTransactionalId
 from ..shards.commands.command import CommandPosition as Place
 from ..shards.commands.command import StructCommand
 from . import transactional_id as rules
@@ -13,6 +14,8 @@ from .transactional_id import Decision, LeaderInput, ProducerIdentity, TxnOutcom
 
 if TYPE_CHECKING:
     from ..shards.shard_state import ShardState
+
+IDS_PER_COMMAND_MAX: Final = 1_000
 
 
 def _store_decision(state: "ShardState", name: str, decision: Decision) -> Decision:
@@ -116,4 +119,31 @@ class ExpireTransactionalIds(StructCommand, frozen=True):
         return len(expired)
 
 
-TRANSACTION_COMMANDS = (InitProducer, AddToTransaction, EndTransaction, CompleteTransaction, ExpireTransactionalIds)
+class CopyTransactionalIds(StructCommand, frozen=True):
+    """Store ids of another cluster. Unless it `replaces`, the existing ones stay. The result is the number stored."""
+
+    TYPE: ClassVar[int] = 69
+
+    ids: tuple[SavedTransactionalId, ...]
+    replaces: bool
+    now_ms: int
+
+    def execute(self, state: "ShardState", at: Place) -> int:
+        slots, count = state.section(TransactionSlots), 0
+        for saved in self.ids:
+            own = slots.get(saved.name)
+            may_store = slots.has_capacity(saved.name) if own is None else self.replaces and not own.is_open
+            if may_store:
+                slots.put(rules.copy_id(saved, self.now_ms))
+                count += 1
+        return count
+
+
+TRANSACTION_COMMANDS = (
+    InitProducer,
+    AddToTransaction,
+    EndTransaction,
+    CompleteTransaction,
+    ExpireTransactionalIds,
+    CopyTransactionalIds,
+)

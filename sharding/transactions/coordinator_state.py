@@ -1,6 +1,8 @@
 """The replicated state of the transaction coordinator: 64 fixed slots (coordinator partitions), each on one shard."""
 
+from collections import deque
 from collections.abc import Iterator
+from itertools import islice
 from typing import ClassVar, Final
 
 import msgspec
@@ -10,6 +12,9 @@ from .transactional_id import Phase, TransactionalId
 
 IDS_MAX: Final = 16_384
 """The number of transactional ids per slot. Beyond it, the id that has been idle longest is evicted."""
+COPIED_IDS_MAX: Final = 1_024
+"""The number of ids per slot that a backup or a new standby gets. These are the ones that were used last."""
+RECENT_CHANGES_MAX: Final = 16_384
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(TransactionalId)
@@ -20,7 +25,8 @@ class TransactionSlots:
     """A shard's transactional ids by slot and name, in order of last change. A `sharding.shards.shard_state.Section`.
 
     The ids are kept in their serialized form, because there may be a hundred thousand and clients wait while a
-    checkpoint is made. `commit_count` rises with each decision to commit, and is not replicated.
+    checkpoint is made. `commit_count` rises with each decision to commit, and `change_count` with each change of an
+    id. Neither is replicated.
     """
 
     NAME: ClassVar[str] = "transactions"
@@ -28,7 +34,9 @@ class TransactionSlots:
     def __init__(self) -> None:
         self._slots: dict[int, dict[str, msgspec.Raw]] = {}
         self._open: dict[str, TransactionalId] = {}
+        self._changed_names: deque[str] = deque(maxlen=RECENT_CHANGES_MAX)
         self.commit_count = 0
+        self.change_count = 0
 
     @property
     def is_committing(self) -> bool:
@@ -52,6 +60,14 @@ class TransactionSlots:
         saved = self._slots.get(compute_slot(name), {}).get(name)
         return None if saved is None else _decoder.decode(saved)
 
+    def list_changed(self, change_count: int | None) -> list[TransactionalId]:
+        """Return the ids that have changed after `change_count`, or else the latest ones of each slot."""
+        if change_count is not None and 0 <= (count := self.change_count - change_count) <= len(self._changed_names):
+            names = dict.fromkeys(islice(reversed(self._changed_names), count))
+            return [*filter(None, map(self.get, names))]
+        latest = (islice(reversed(slot.values()), COPIED_IDS_MAX) for slot in self._slots.values())
+        return [_decoder.decode(saved) for ids in latest for saved in ids]
+
     def has_capacity(self, name: str) -> bool:
         """Return whether the id's slot can take a new id, because it is not full or has an idle id to evict."""
         slot = self._slots.get(compute_slot(name), {})
@@ -61,6 +77,8 @@ class TransactionSlots:
         slot = self._slots.setdefault(compute_slot(txn.name), {})
         slot.pop(txn.name, None)
         slot[txn.name] = msgspec.Raw(_encoder.encode(txn))
+        self._changed_names.append(txn.name)
+        self.change_count += 1
         self._open.pop(txn.name, None)
         if txn.is_open:
             self._open[txn.name] = txn
@@ -81,6 +99,8 @@ class TransactionSlots:
     def restore(self, state: bytes) -> None:
         """Replace the contents with a snapshot."""
         self._slots, self._open = {}, {}
+        self._changed_names.clear()
+        self.change_count += 1
         for number, ids in (_slots_decoder.decode(state) if state else {}).items():
             slot = self._slots[number] = {}
             for saved in ids:

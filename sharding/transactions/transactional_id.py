@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from ..api.transactions import ProducerIdentity
+from ..api.transactions import ProducerIdentity, SavedTransactionalId
 
 # An epoch is an int16, and the highest value is reserved for markers.
 EPOCH_MAX: Final = 32_766
@@ -56,7 +56,7 @@ class TransactionalId(msgspec.Struct, array_like=True, frozen=True):
     participants. `previous_identity` is the producer's previous id and epoch, as long as a request with them may still
     obtain the current ones. `is_coordinator_abort` means that the coordinator aborted the transaction, not the
     producer. `next_producer_id` replaces the producer id when this transaction completes, or is -1. `begun_ms` is when
-    the open transaction began, or -1 if none is open.
+    the open transaction began, or -1 if none is open. `copied_producer_id` is the one that it had in another cluster.
     """
 
     name: str
@@ -72,6 +72,12 @@ class TransactionalId(msgspec.Struct, array_like=True, frozen=True):
     is_coordinator_abort: bool = False
     next_producer_id: int = -1
     begun_ms: int = -1
+    copied_producer_id: int = -1
+
+    @property
+    def is_copy(self) -> bool:
+        """Whether its producer is still that of another cluster, which may only repeat its last commit here."""
+        return self.producer_id == self.copied_producer_id
 
     @property
     def identity(self) -> ProducerIdentity:
@@ -122,6 +128,8 @@ def init_producer(
             # The id was deleted while this request was in flight.
             return Decision(TxnOutcome.ENDING, None)
         return Decision(TxnOutcome.DONE, TransactionalId(name, at.spare_id, 0, timeout_ms, at.now_ms))
+    if txn.is_copy:
+        return Decision(TxnOutcome.DONE, msgspec.structs.replace(_retire_copy(txn, at), timeout_ms=timeout_ms))
     if txn.is_ending:
         return Decision(TxnOutcome.ENDING, txn)
     if expected is not None and expected not in {txn.identity, txn.previous_identity}:
@@ -149,6 +157,9 @@ def add_participants(
     at: LeaderInput,
 ) -> Decision:
     """Add partitions and groups to a producer's transaction, beginning it if necessary."""
+    if txn is not None and txn.is_copy and producer.producer_id == txn.producer_id:
+        # The first part of the transaction may have been lost with the other cluster. Its commit must fail too.
+        return Decision(TxnOutcome.FENCED, _retire_copy(txn, at))
     if (rejection := _check_producer(txn, producer)) is not None or txn is None:
         return Decision(rejection or TxnOutcome.UNKNOWN, txn)
     if txn.is_ending:
@@ -240,9 +251,33 @@ def verify_participant(
     return Decision(TxnOutcome.DONE if txn.phase is Phase.ONGOING and is_participant else TxnOutcome.NOT_ONGOING, txn)
 
 
+def save_id(txn: TransactionalId) -> SavedTransactionalId:
+    return SavedTransactionalId(txn.name, txn.identity, txn.previous_identity, txn.phase is Phase.COMMITTED)
+
+
+def copy_id(saved: SavedTransactionalId, now_ms: int) -> TransactionalId:
+    """Return the state for an id of another cluster. A transaction that was open there does not exist here."""
+    return TransactionalId(
+        saved.name,
+        *saved.identity,
+        timeout_ms=0,
+        changed_ms=now_ms,
+        phase=Phase.COMMITTED if saved.is_committed else Phase.EMPTY,
+        previous_identity=saved.previous_identity,
+        copied_producer_id=saved.identity.producer_id,
+    )
+
+
+def _retire_copy(txn: TransactionalId, at: LeaderInput) -> TransactionalId:
+    """Give a copy a producer id of this cluster, because the other one may have used any later epoch of its own."""
+    return TransactionalId(txn.name, at.spare_id, 0, txn.timeout_ms, at.now_ms, copied_producer_id=txn.producer_id)
+
+
 def _check_producer(txn: TransactionalId | None, producer: ProducerIdentity) -> TxnOutcome | None:
-    if txn is None or producer.producer_id != txn.producer_id:
+    if txn is None:
         return TxnOutcome.UNKNOWN
+    if producer.producer_id != txn.producer_id:
+        return TxnOutcome.FENCED if 0 <= producer.producer_id == txn.copied_producer_id else TxnOutcome.UNKNOWN
     return None if producer.epoch == txn.epoch else TxnOutcome.FENCED
 
 

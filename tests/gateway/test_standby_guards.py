@@ -34,7 +34,8 @@ SCHEMA = {"schema": '"string"'}
 # A new route or API belongs in one of these lists. If a standby serves it, declare it with `allows_standby`.
 REJECTED_ROUTES = """
     POST /write, POST /api/v2/write, POST /api/v3/write_lp, POST /acls, DELETE /acls, PUT /quotas, DELETE /quotas,
-    PUT /users/{user:group}, DELETE /users/{user:group}, POST /restore/users, POST /topics, DELETE /topics/{topic},
+    PUT /users/{user:group}, DELETE /users/{user:group}, POST /restore/users,
+    POST /restore/transactional-ids, POST /topics/{topic}/restore/takeover, POST /topics, DELETE /topics/{topic},
     POST /topics/{topic}/records, POST /topics/{topic}/producers, POST /topics/{topic}/producers/records,
     POST /topics/{topic}/leases, POST /topics/{topic}/ticks, POST /topics/{topic}/splits/seal,
     POST /topics/{topic}/erasures, POST /topics/{topic}/deletions, POST /topics/{topic}/restore/batches,
@@ -51,6 +52,7 @@ REJECTED_ROUTES = """
 SERVED_ROUTES = """
     POST /login, DELETE /login, POST /iceberg/v1/oauth/tokens, POST /sql, POST /queries, POST /query, POST /preview,
     POST /body-parts, PATCH /topics/{topic}, POST /topics/{topic}/flush, POST /topics/{topic}/splits/rewrite,
+    POST /backup/holds,
     POST /backup/cut, POST /backup/users, POST /cluster/nodes/{node:id}/kafka, DELETE /groups/{group:group},
     POST /groups/{group:group}/offsets, PUT /cluster/balance, PUT /cluster/nodes/{node:id}/drain,
     DELETE /cluster/nodes/{node:id}/drain, DELETE /cluster/nodes/{node:id}, POST /cluster/unpin, POST /cluster/prune,

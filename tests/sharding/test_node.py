@@ -227,6 +227,14 @@ async def test_producer_ids_are_unique_across_restarts() -> None:
     assert len(set(found)) == 15
 
 
+async def test_a_node_on_an_emptied_disk_hands_out_other_producer_ids() -> None:
+    found: list[int] = []
+    for seed in range(2):
+        async with opened_node(FaultyDisk(), seed=seed) as member:
+            found.append(member.node.producer_ids.allocate_producer_id())
+    assert abs(found[0] - found[1]) > 1 << 32
+
+
 async def test_each_key_has_a_coordinator_once_the_node_is_registered() -> None:
     async with opened_node(FaultyDisk()) as member:
         assert member.node.coordinators.find_coordinator("group", "g") == ADDRESS

@@ -95,6 +95,7 @@ class FakePartition:
     def __init__(self, node: FakeNode, topic: Topic, index: int) -> None:
         self.node, self.topic, self.index = node, topic, index
         self.leader_epoch = 5
+        self.takeover = None
         self.log_start = 0
         self.uploaded_end = None
         self.record_delay_ms = 0.0
@@ -818,6 +819,11 @@ class FakeProducerIds(FakeService):
         return self._node.last_producer_id
 
 
+class NoBackupHolds:
+    async def wait_for_release(self, _topic_id) -> None:
+        pass
+
+
 class NoSyncedTopics:
     """The listings of `SourcesApi` and `SyncApi` on a node that takes no part in edge sync."""
 
@@ -831,6 +837,7 @@ class FakeNode:
     def __init__(self) -> None:
         self.node_id = 7
         self.cluster_id = "fake-cluster"
+        self.now_ms = lambda: 0
         self.topics = FakeTopics(self)
         self.forwarding = FakeForwarding(self)
         self.topic_admin = FakeTopicAdmin(self)
@@ -846,6 +853,7 @@ class FakeNode:
         self.cluster = FakeCluster(self)
         self.coordinators = FakeCoordinators(self)
         self.producer_ids = FakeProducerIds(self)
+        self.backup_holds = NoBackupHolds()
         self.buffers = NoBuffers()
         self.groups = FakeGroups()
         self.access = memory_access()

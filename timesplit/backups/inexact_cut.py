@@ -49,25 +49,29 @@ def read_heads(savers: Sequence[TopicSaver], isolate: Isolate) -> list[TopicSave
 
 def read_topic_cuts(
     kafka: KafkaCluster, savers: Sequence[TopicSaver], limit: TopicRetryLimit, isolate: Isolate
-) -> list[TopicCut]:
-    """Add the current ends to the heads of the topics that respond."""
-    ends: dict[TopicPartition, PartitionCut] = {}
+) -> tuple[list[TopicCut], bool]:
+    """Add the current ends to the heads of the topics that respond. Also return whether all have settled."""
+    ends, has_settled = dict[TopicPartition, PartitionCut](), True
     with suppress(RetriesExhaustedError), limit_retries(limit.is_reached):
-        ends = _read_ends(kafka, [partition for saver in savers for partition in saver.source.partitions])
+        ends, has_settled = _read_ends(kafka, [one for saver in savers for one in saver.source.partitions])
     cuts: list[TopicCut] = []
     for saver in savers:
         source = saver.source
         with isolate(source.name, source.topic_id):
             if source.partitions[0] not in ends:
                 # One topic has failed the request for all.
-                ends |= _read_ends(kafka, source.partitions)
+                own_ends, is_settled = _read_ends(kafka, source.partitions)
+                ends |= own_ends
+                has_settled &= is_settled
             partitions = [ends[partition] for partition in source.partitions]
             cuts.append(TopicCut(source.name, source.topic_id, saver.tick, partitions, saver.view))
-    return cuts
+    return cuts, has_settled
 
 
-def _read_ends(kafka: KafkaCluster, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, PartitionCut]:
-    """Return the ends once the transactions that are open now have ended, or `MARKER_WAIT_S` has passed."""
+def _read_ends(
+    kafka: KafkaCluster, partitions: Sequence[TopicPartition]
+) -> tuple[dict[TopicPartition, PartitionCut], bool]:
+    """Wait up to `MARKER_WAIT_S` for the open transactions. Return the ends, and whether all of those ended."""
     first = latest = kafka.fetch_partition_cuts(partitions)
     # Only the pauses count, because no marker arrives while a request waits for a partition's leader.
     waited_s, pause_s = 0.0, FIRST_PAUSE_S
@@ -76,7 +80,7 @@ def _read_ends(kafka: KafkaCluster, partitions: Sequence[TopicPartition]) -> dic
         waited_s += pause_s
         pause_s = min(2 * pause_s, PAUSE_S_MAX)
         latest = kafka.fetch_partition_cuts(partitions)
-    return latest
+    return latest, _has_settled(first, latest)
 
 
 def _has_settled(first: Mapping[TopicPartition, PartitionCut], latest: Mapping[TopicPartition, PartitionCut]) -> bool:

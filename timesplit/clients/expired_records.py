@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, cast
 
 from store.model.events import Record
+from store.records.event_rows import RECORD_COLUMNS, to_records
 from store.records.raw_batches import RawBatch, build_batches
 
 from .http_api import StreamingResponse
@@ -17,7 +18,6 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 EVENTS_MAX: Final = 100_000
-COLUMNS: Final = "_ts,_offset,_key,_value,_headers"
 
 
 def read_batches_from_runs(
@@ -30,7 +30,7 @@ def read_batches_from_runs(
         query = {
             "where": f"_partition={partition} and _offset>={offset} and _offset<{end}",
             "order": "arrival",
-            "columns": COLUMNS,
+            "columns": ",".join(RECORD_COLUMNS),
             "format": "arrow",
         }
         with client.without_strict_mode().stream(make_path("topics", topic, "events"), query) as response:
@@ -43,9 +43,7 @@ def _read_records(response: StreamingResponse) -> Iterator[Record]:
 
     with pa.ipc.open_stream(_ResponseReader(response)) as reader:
         for found in cast("Iterator[pa.RecordBatch]", reader):
-            for row in found.to_pylist():
-                headers = tuple((one["key"], one["value"]) for one in row["_headers"])
-                yield Record(row["_offset"], row["_ts"], row["_key"], row["_value"], headers)
+            yield from to_records(found)
 
 
 class _ResponseReader(io.RawIOBase):

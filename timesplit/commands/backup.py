@@ -21,7 +21,7 @@ from ..backups.storage import GENERATIONS, BackupStorage
 from ..clients.errors import BackupError
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import RetryingClient, Row
-from ..errors import EXIT_DATA
+from ..errors import EXIT_DATA, EXIT_INEXACT
 from .backup_options import location_options
 from .connection_options import node_options
 from .tables import show_json, show_table
@@ -138,7 +138,9 @@ def command(  # noqa: PLR0913 - one for each option
         )
     else:
         _show_summary(storage, backup, erased, is_complete=failure is None)
-    return failure.exit_code if failure else 0
+    if failure is not None:
+        return failure.exit_code
+    return 0 if backup is not None and _is_exact(backup) else EXIT_INEXACT
 
 
 def _forget(storage: BackupStorage, topic_id: str, address: NodeTarget, *, is_json: bool) -> int:

@@ -22,7 +22,7 @@ from ..standbys.switching import Switch
 from .aliases import AliasedGroup
 from .connection_options import node_options, options
 from .pattern_options import compile_patterns
-from .standby_report import StandbyReport, describe_promotion, describe_status, has_problems
+from .standby_report import StandbyReport, describe_promotion, describe_status, has_problems, is_unattended
 from .tables import show_json
 
 
@@ -72,7 +72,7 @@ def _connect(primary: str, primary_config: Path | None, standby: NodeTarget) -> 
     metavar="REGEX",
     multiple=True,
     callback=compile_patterns,
-    help="In these topics, skip the records and tombstones that the primary removed before their copy.",
+    help="Continue these compacted topics although the primary may have removed tombstones before their copy.",
 )
 @node_options
 def run(  # noqa: PLR0913 - one parameter per option
@@ -101,13 +101,13 @@ def run(  # noqa: PLR0913 - one parameter per option
 @command.command()
 @node_options
 def status(*, address: NodeTarget, is_json: bool) -> int:
-    """Show up to when a standby is complete and exact. Exit with 1 for an uncopied topic or an unfinished switch."""
+    """Show up to when a standby is complete and exact. Exit with 1 unless all topics are being copied."""
     found = Site(FailoverClient(address), address.url).describe()
     if is_json:
         show_json(msgspec.to_builtins(found))
     else:
         click.echo(describe_status(found))
-    return int(has_problems(found) or found.is_switching)
+    return int(has_problems(found) or found.is_switching or is_unattended(found))
 
 
 @command.command()

@@ -104,6 +104,11 @@ def has_problems(status: StandbyStatus) -> bool:
     return bool(status.uncopied) or any(topic.problem for topic in status.topics)
 
 
+def is_unattended(status: StandbyStatus) -> bool:
+    """Return whether a standby has had no round for a while, or none at all."""
+    return bool(status.standby_of) and (status.contact_ms is None or status.now_ms - status.contact_ms >= SILENCE_MS)
+
+
 def describe_status(status: StandbyStatus) -> str:
     if not status.standby_of:
         return f"Cluster {status.cluster_id} is a primary."
@@ -121,7 +126,7 @@ def describe_status(status: StandbyStatus) -> str:
         sentences.append(f"{complete}, and only whole transactions." if status.is_exact else f"{complete}.")
         if not status.is_exact:
             sentences.append(f"{_describe_incomplete(status)}.")
-    if status.contact_ms is not None and status.now_ms - status.contact_ms >= SILENCE_MS:
+    if is_unattended(status):
         sentences.append("Nothing is being copied. Check that `timesplit standby run` is running.")
     if status.open_erasure_count:
         sentences.append(f"Erasures, deletions and refreshes in progress: {status.open_erasure_count:,}.")
@@ -227,6 +232,7 @@ def _list_problems(status: StandbyStatus, *, has_remedies: bool = True) -> list[
     problems = {topic.name: topic.problem for topic in status.topics if topic.problem}
     lines = list_problem_lines(problems)[: None if has_remedies else len(problems)]
     lines += [f"Topic {name!r} does not exist here. {reason}" for name, reason in status.uncopied.items()]
+    lines += [f"Topic {topic.name!r} has skipped records. {topic.skipped}" for topic in status.topics if topic.skipped]
     behind = [topic.name for topic in status.topics if topic.caught_up_ms is None and not topic.problem]
     if behind and not status.is_switching:
         lines.append(f"These topics have not caught up yet: {_list_names(behind)}.")

@@ -56,9 +56,7 @@ class RoundCarrier:
         waited_ms = int((time.monotonic() - self._reported_s) * 1_000)
         patience_s = SWITCH_INEXACT_AFTER_S if self._is_switch else INEXACT_AFTER_S
         accepts_inexact = time.monotonic() - self._exact_cut_s >= patience_s
-        content = self._primary.read_round(
-            ReadRequest(previous.cursor, accepts_inexact, self._is_switch, self._bytes_max)
-        )
+        content = self._read(ReadRequest(previous.cursor, accepts_inexact, self._is_switch, self._bytes_max), previous)
         request = WriteRequest(
             self.writer,
             memoryview(content),
@@ -79,6 +77,16 @@ class RoundCarrier:
                 report = replace(report, notices=[*report.notices, *self._list_unmatched_patterns(report)])
             self._note_round(report)
         return report
+
+    def _read(self, request: ReadRequest, previous: RoundReport) -> bytes:
+        """Send only the changes of the cursor, unless the node that gets them lacks the previous one."""
+        if previous.cursor_patch:
+            try:
+                return self._primary.read_round(replace(request, cursor=previous.cursor_patch, is_patch=True))
+            except ClientError as error:
+                if get_status(error) != HTTPStatus.BAD_REQUEST:
+                    raise
+        return self._primary.read_round(request)
 
     def _list_unmatched_patterns(self, report: RoundReport) -> list[str]:
         return [

@@ -27,6 +27,7 @@ from sharding.api.backups import (
 )
 from sharding.api.cuts import ClusterCut, CutResult, GroupOffset, TopicCut
 from sharding.api.node import NodeApi
+from sharding.api.transactions import SavedTransactionalId
 from store.records.erasure_ledger import LedgerEntry
 
 from ..admission import Admission
@@ -44,6 +45,7 @@ TICKS_PER_REQUEST_MAX: Final = 2_000
 ITEMS_PER_REQUEST_MAX: Final = 1_000
 LEDGER_NAMES: Final = frozenset(("after",))
 LEDGER_OPTIONAL_NAMES: Final = frozenset(("deletions",))
+TRANSACTIONAL_ID: Final = ResourceType.TRANSACTIONAL_ID
 
 _TopicName = Annotated[str, msgspec.Meta(min_length=1, max_length=249)]
 
@@ -56,6 +58,30 @@ class CutRequest(msgspec.Struct, forbid_unknown_fields=True):
     """Body of POST /backup/cut."""
 
     topic_ids: list[UUID]
+
+
+class HoldRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """Body of POST /backup/holds."""
+
+    hold_id: Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
+    topic_ids: list[UUID]
+
+
+class TakeOverRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """Body of POST /topics/{topic}/restore/takeover."""
+
+    leader_epoch: Annotated[int, msgspec.Meta(ge=0, le=1 << 30)]
+    restore_id: str = ""
+
+
+class LoadTransactionalIdsRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """Body of POST /restore/transactional-ids."""
+
+    ids: Annotated[list[SavedTransactionalId], msgspec.Meta(max_length=ITEMS_PER_REQUEST_MAX)]
+
+
+class LoadTransactionalIdsResponse(msgspec.Struct):
+    denied_count: int
 
 
 class LoadTicksRequest(msgspec.Struct, forbid_unknown_fields=True):
@@ -286,7 +312,47 @@ class BackupEndpoints:
                 offsets.append(offset)
             else:
                 hidden_groups.add(offset.group)
-        return ClusterCut(topics, offsets, len(hidden_groups))
+        ids = [one for one in cut.transactional_ids if is_allowed(Operation.DESCRIBE, TRANSACTIONAL_ID, one.name)]
+        return ClusterCut(topics, offsets, len(hidden_groups), ids, len(cut.transactional_ids) - len(ids))
+
+    @ApiRoute("POST /backup/holds", "`Read` topic", status=204, body=HoldRequest, is_audited=False, allows_standby=True)
+    async def hold_topics(self, request: Request) -> Response:
+        """Hold back DeleteRecords and compaction in topics for a minute, or end that."""
+        body = await self.admission.read_json(request, HoldRequest)
+        may_read = partial(self.node.access.is_allowed, get_requester(request), Operation.READ, ResourceType.TOPIC)
+        wanted = {*body.topic_ids}
+        topics = [topic for topic in self.node.topics.all() if topic.topic_id in wanted and may_read(topic.name)]
+        await self.node.backup_holds.hold(body.hold_id, [topic.topic_id for topic in topics])
+        return Response(status_code=204)
+
+    @ApiRoute(
+        "POST /topics/{topic}/restore/takeover",
+        Needs.ALTER_TOPIC,
+        status=204,
+        body=TakeOverRequest,
+        other_statuses=(507,),
+        forward_to="leader",
+    )
+    async def take_over(self, request: Request) -> Response:
+        """Raise the leader epochs above those of the saved topic."""
+        body = await self.admission.read_json(request, TakeOverRequest)
+        await self.node.backups.take_over(request.path_params["topic"], body.leader_epoch, body.restore_id)
+        return Response(status_code=204)
+
+    @ApiRoute(
+        "POST /restore/transactional-ids",
+        "`Write` transactional id",
+        LoadTransactionalIdsResponse,
+        body=LoadTransactionalIdsRequest,
+        other_statuses=WRITE_STATUSES,
+    )
+    async def load_transactional_ids(self, request: Request) -> Response:
+        """Add saved transactional ids that do not exist."""
+        body = await self.admission.read_json(request, LoadTransactionalIdsRequest)
+        may_write = partial(self.node.access.is_allowed, get_requester(request), Operation.WRITE, TRANSACTIONAL_ID)
+        allowed = [saved for saved in body.ids if may_write(saved.name)]
+        await self.node.backups.load_transactional_ids(allowed)
+        return _respond(LoadTransactionalIdsResponse(len(body.ids) - len(allowed)))
 
     @ApiRoute(
         "POST /topics/{topic}/restore/materialized",

@@ -1,4 +1,7 @@
-"""DeleteRecords: advances log start offsets. Readers see that at once, and the data is deleted later (KIP-107)."""
+"""DeleteRecords: advances log start offsets. Readers see that at once, and the data is deleted later (KIP-107).
+
+A request waits while a backup has yet to save its topic.
+"""
 
 import asyncio
 
@@ -34,6 +37,7 @@ async def handle(request: DeleteRecordsRequest, context: RequestContext) -> Dele
         try:
             with audited(context, f"delete records of {name!r}, partition {spec.partition_index}"):
                 async with asyncio.timeout_at(deadline_s):
+                    await context.node.backup_holds.wait_for_release(partition.topic.topic_id)
                     return await partition.raise_log_start(spec.offset)
         except TimeoutError as error:
             raise TimedOutError(f"Timed out while deleting records from {name}-{spec.partition_index}.") from error

@@ -15,5 +15,7 @@ def handle(request: HeartbeatRequest, context: RequestContext) -> HeartbeatRespo
             request.group_id, request.generation_id, request.member_id, request.group_instance_id
         )
     except EXPECTED_ERRORS as error:
+        context.connection.positions.note_group_error(request.group_id, request.generation_id, error)
         return HeartbeatResponse(error_code=context.reject_group(error))
+    context.connection.positions.note_known_member()
     return HeartbeatResponse()

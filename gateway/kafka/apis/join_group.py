@@ -41,6 +41,7 @@ async def handle(request: JoinGroupRequest, context: RequestContext) -> JoinGrou
             protocol_name=None if context.version >= NULL_PROTOCOL_FROM else "",
             member_id=error.member_id if isinstance(error, MemberIdRequiredError) else request.member_id,
         )
+    context.connection.positions.note_known_member()
     return JoinGroupResponse(
         generation_id=joined.generation,
         protocol_type=joined.protocol_type,

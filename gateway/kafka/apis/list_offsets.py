@@ -76,6 +76,15 @@ async def _find_offset(
             f"The special timestamp {timestamp} is not supported in ListOffsets version {context.version}."
         )
     await partition.confirm_leadership()
+    positions = context.connection.positions
+    if (reset_offset := positions.find_reset_offset(partition)) is not None:
+        return OffsetAndTimestamp(reset_offset, -1, partition.leader_epoch)
+    found = await _look_up(partition, timestamp, is_committed_only=is_committed_only)
+    positions.note_listed(partition, found.offset)
+    return found
+
+
+async def _look_up(partition: PartitionApi, timestamp: int, *, is_committed_only: bool) -> OffsetAndTimestamp:
     end = partition.last_stable_offset if is_committed_only else partition.high_watermark
     if timestamp == LATEST:
         return OffsetAndTimestamp(end, -1, partition.leader_epoch)

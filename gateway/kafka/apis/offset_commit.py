@@ -21,19 +21,22 @@ async def handle(request: OffsetCommitRequest, context: RequestContext) -> Offse
     if has_ids:
         await resolve_topic_names(request.topics, context)
     commit_code, codes = 0, dict[PartitionKey, int]()
+    positions, generation = context.connection.positions, request.generation_id_or_member_epoch
     try:
         check_group(context, Operation.READ, request.group_id)
+        positions.check_commit(request.group_id, generation)
         offsets, codes = await validate_offsets(request.topics, context, has_ids=has_ids)
         if offsets or not codes:
             await context.node.groups.commit(
                 request.group_id,
-                request.generation_id_or_member_epoch,
+                generation,
                 request.member_id,
                 request.group_instance_id,
                 offsets,
                 is_writer_known=context.client_id != UNKNOWN_WRITER_CLIENT_ID,
             )
     except EXPECTED_ERRORS as error:
+        positions.note_group_error(request.group_id, generation, error)
         commit_code = context.reject_group(error)
     return OffsetCommitResponse(
         topics=[

@@ -31,6 +31,7 @@ from ..authorization import find_denial
 from ..context import PENDING, RequestContext
 from ..error_map import EXPECTED_ERRORS
 from ..leader_hints import find_leader_hint, lookup_topic, make_endpoints
+from ..stale_positions import OWN_CLIENT_PREFIX
 from .gaps import KAFKA_GO_CLIENT_SUFFIX, MARKERS_FROM, SEARCH_BYTES, STORED_FORM_CLIENTS, GapFilter
 from .state import CachedPartition, CachedTopic, FetchState
 
@@ -74,6 +75,8 @@ class PartitionFetch(msgspec.Struct, eq=False):
     reserved_bytes: int = 0
     """The partition's share of the response size: the bytes read, or the limit of a read in progress."""
     encoded_error: bytes = b""
+    doubted: PartitionApi | None = None
+    """The partition, while the consumer's position in it may come from another cluster."""
 
 
 class FetchOperation:
@@ -176,10 +179,21 @@ class FetchOperation:
             self._open(entry, partition)
             cached.watch(partition)
             cached.resolved = resolved = self._get_resolved()
-            cached.short = resolved[topic.name].partitions.get(cached.index)
+            if self._is_doubted(partition, cached):
+                entry.doubted = partition
+            else:
+                cached.short = resolved[topic.name].partitions.get(cached.index)
         except EXPECTED_ERRORS as error:
             entry.error = error
         return entry
+
+    def _is_doubted(self, partition: PartitionApi, cached: CachedPartition) -> bool:
+        context = self._context
+        if context.client_id.startswith(OWN_CLIENT_PREFIX):
+            return False
+        return context.connection.positions.needs_check(
+            partition, cached.offset, has_epoch=cached.epoch >= 0, now_ms=self._node.now_ms()
+        )
 
     def _get_resolved(self) -> ResolvedTopics:
         return self._node.partitions.get_resolved()
@@ -276,6 +290,9 @@ class FetchOperation:
             return
         self._skipped.pop(entry, None)
         limit = min(max(entry.cached.bytes_max, 0), available_bytes)
+        if entry.doubted is not None and self._is_doubted(entry.doubted, entry.cached):
+            self._read_later(entry, self._context.connection.positions.check(entry.doubted, offset), 0)
+            return
         try:
             result = partition.read(offset, limit, is_committed_only=self._is_committed_only)
         except EXPECTED_ERRORS as error:

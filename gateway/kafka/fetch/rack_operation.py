@@ -48,6 +48,9 @@ class RackFetchOperation(FetchOperation):
 
     def _open(self, entry: PartitionFetch, partition: PartitionApi) -> None:
         rack_reads = self._context.node.rack_reads
+        if self._is_doubted(partition, entry.cached):
+            super()._open(entry, partition)  # Only the leader can check the position.
+            return
         if (follower := rack_reads.open_follower(partition, self._rack)) is not None:
             entry.partition = self._followers[entry] = follower
             follower.check_epoch(entry.cached.epoch)

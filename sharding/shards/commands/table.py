@@ -21,6 +21,7 @@ from .outage import ReportOutage, ReportRejections
 from .producers import SweepProducers
 from .sources import Delivered, FollowChannels, RestoreChannels, SetOutbound
 from .splits import Close, Drop, ForgetSplits, Open, RaiseLocalStart, RaiseLogStart
+from .takeovers import EndTakeover, TakeOver
 from .ticks import CommitTick, Fence, ForgetTicks, SetLease, WidenTicks
 from .transactions import Begin, Mark
 
@@ -40,7 +41,7 @@ COMMANDS: CommandTable = make_table(
         Append, Open, Close, ForgetSplits, Drop, RaiseLogStart, RecordArrivalTime, Begin, Mark, SweepProducers,
         Fence, CommitTick, ForgetTicks, WidenTicks, SetLease, ReportOutage, ReportRejections,
         Erase, ReopenErasures, EndErasures, RecordRollback, RaiseLocalStart,
-        Delivered, SetOutbound, RestoreChannels, SetViewPosition,
+        Delivered, SetOutbound, RestoreChannels, SetViewPosition, TakeOver, EndTakeover,
     ]
 )  # fmt: skip
 

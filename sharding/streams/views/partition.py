@@ -33,6 +33,7 @@ from ...api.partitions import (
     FetchResult,
     OffsetAndTimestamp,
     ProducerDescription,
+    Takeover,
     TxnMembership,
 )
 from ...api.topics import Topic
@@ -48,6 +49,7 @@ from ...errors import (
 from ...shards.read_barriers import wait_for_barrier
 from ...shards.shard import Shard
 from ...shards.shard_state import Chain
+from ...shards.takeover_timers import end_takeover_soon
 from ..live_index import LiveTopic
 from ..local_topics import LocalTopic, LocalTopics
 from ..runs.transfer import RunReplicator
@@ -335,9 +337,32 @@ class ViewPartition:
         return self._views.tiered_limiter if is_remote else self._views.limiter
 
     def find_epoch_end(self, leader_epoch: int) -> tuple[int, int]:
-        """Return the high watermark as the end of every known epoch, because a view is never truncated."""
+        """Return the high watermark as the end of every known epoch, because a view's records have no epochs."""
         self.check_ready()
         return (-1, -1) if leader_epoch > self.leader_epoch else (leader_epoch, self.high_watermark)
+
+    @property
+    def takeover(self) -> Takeover | None:
+        return self._chain.newest.takeover
+
+    async def find_takeover_offset(self, takeover: Takeover) -> int:
+        """Return the view's end at the takeover's tick, or the start of that tick's split if this node lacks it."""
+        self.check_ready()
+        ledger, history, number = self._ledger, self.viewed.history, takeover.tick
+        if ledger is not None and number >= ledger.before.number:
+            return self._end_rank(ledger, min(number, ledger.last.number))
+        manifest = next((one for one in history.published if one.last_tick.number > number), None)
+        if manifest is None:
+            return self.log_start
+        first_tick = manifest.boundary.tick().number
+        if number <= first_tick or (split := history.find_split(manifest)) is None:
+            return manifest.totals_before.totals().end_rank(self._kind, self.index, first_tick)
+        with history.pin():
+            read = partial(split.opened.main.ledger_pages.read_after, number)
+            return self._end_rank(await run_slow_work(read, limiter=self._get_limiter(self.log_start)), number)
+
+    def end_takeover_soon(self) -> None:
+        end_takeover_soon(self._shard, self._chain)
 
     def check_epoch(self, leader_epoch: int) -> None:
         if leader_epoch == -1:

@@ -44,3 +44,17 @@ def test_rejections_are_remembered_for_a_limited_time_and_number():
         retries.add(key, 3, 0)
     retries.add(1, 4, 0)
     assert [retries.find(0, 0), retries.find(1, WAIT_MS - 1), retries.find(1, WAIT_MS)] == [None, 3, None]
+
+
+async def test_a_batch_below_the_last_five_is_not_acknowledged_because_it_may_be_another_producers():
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        server = KafkaServer(cluster.node(1), KafkaSettings())
+        client = await RawClient.connect(await server.start("127.0.0.1", 0))
+        codes = []
+        for sequence in (*range(7), 2, 1):
+            batch = encode_batch(cluster[1].rows(b"%d" % sequence), base_offset=0, producer=Producer(7, 0, sequence))
+            codes.append(produced(await client.call("produce", 9, produce_request(batch))).error_code)
+        await client.close()
+        await server.close(1_000)
+    assert codes == [0] * 8 + [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]

@@ -38,7 +38,7 @@ READ_ONLY = {
     "FORWARD_HTTP",
 }
 # The calls that the last release lacks, each with its data format.
-MIN_FORMATS: dict[str, int] = {}
+MIN_FORMATS = {"HOLD_TOPICS": 12}
 
 
 @pytest.fixture(scope="module")

@@ -25,8 +25,10 @@ from sharding.api.balancing import MoveCause
 from sharding.api.iceberg import CopySource
 from sharding.api.materialized import QueryKind, StepQuery, ViewDefinition
 from sharding.api.mirrors import MirrorProblem, MirrorRecord
+from sharding.api.partitions import Takeover
 from sharding.api.standby_roles import CopyProgress, Writer
 from sharding.api.sync import Destination
+from sharding.api.transactions import ProducerIdentity, SavedTransactionalId
 from sharding.cluster import erasure_commands, iceberg_commands, remote_commands, standby_commands
 from sharding.cluster.access_commands import (
     AddAcls,
@@ -78,10 +80,12 @@ from sharding.shards.commands.erase import ERASURES_MAX, TOO_MANY, Erase
 from sharding.shards.commands.outage import ReportOutage, ReportRejections
 from sharding.shards.commands.splits import Close, Drop, ForgetSplits, Open, RaiseLogStart
 from sharding.shards.commands.table import decode_body, encode
+from sharding.shards.commands.takeovers import EndTakeover, TakeOver
 from sharding.shards.idempotent_producers import ProducerState, RecentBatch
 from sharding.shards.shard_state import ShardState
 from sharding.shards.tick_log import TickState
 from sharding.shards.write_split import SplitState, SplitTarget
+from sharding.transactions.commands import CopyTransactionalIds
 from store.model.events import TIMESTAMP_MS_MIN, Record
 from store.records.batches import encode_batch, read_header
 from store.records.erasure_ledger import LedgerEntry
@@ -108,6 +112,9 @@ SAMPLES: list[StructCommand] = [
     ReportRejections([TOPIC_ID]),
     RaiseLogStart(TOPIC_ID, 0, 12, is_deletion=True),
     Erase(TOPIC_ID, 0, Erasure.of(b"key", b"s" * 16, 7), is_over=True),
+    TakeOver(TOPIC_ID, 0, 7, may_have_lost=True, tick=3, now_ms=1000),
+    EndTakeover(TOPIC_ID, 0, Takeover(5, 3, 1000)),
+    CopyTransactionalIds((SavedTransactionalId("id", ProducerIdentity(7, 1), None, True),), replaces=True, now_ms=5),
 ]
 DESTINATION = Destination(url="https://cloud", topic="t", source="plant")
 ACL = Acl(

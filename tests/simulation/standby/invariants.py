@@ -142,8 +142,7 @@ class StandbyInvariants:
             if any(end > topic.partitions[index].end for index, end in enumerate(entry.end_offsets)):
                 self._report(f"ledger beyond the ends: {topic.name} has an entry up to {entry.end_offsets}")
         problem = catalog.mirror_problems.get(topic.record.topic_id)
-        is_explained = problem is not None and topic.name == STREAM and self._model.explains_problem(problem.text)
-        if problem is not None and not is_explained:
+        if problem is not None:
             self._report(f"copy has stopped: {topic.name}: {problem.text}")
 
     def check_complete(self, time_s: float) -> None:

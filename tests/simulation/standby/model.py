@@ -13,7 +13,6 @@ from .logs import ClusterLog, Entry
 from .plan import INPUT, RESULTS
 
 GROUP_PREFIX = "processor"
-DROPPED_SPLIT = "DeleteRecords has removed a part of its history"
 
 
 @dataclass(slots=True)
@@ -29,18 +28,10 @@ class Removal:
 
 @dataclass(slots=True)
 class Model:
-    """`may_repeat_results` holds from the first promotion that was not reported as exact.
-
-    `may_drop_splits` holds from the first DeleteRecords on the stream, which can then outrun its copy.
-    """
+    """`may_repeat_results` holds from the first promotion that was not reported as exact."""
 
     removals: list[Removal] = field(default_factory=list)
     may_repeat_results: bool = False
-    may_drop_splits: bool = False
-
-    def explains_problem(self, text: str) -> bool:
-        """Return whether the text reports the one problem that the operator can cause."""
-        return self.may_drop_splits and DROPPED_SPLIT in text
 
     def may_be_hidden(self, topic: str, index: int, entry: Entry) -> bool:
         return any(

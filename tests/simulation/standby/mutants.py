@@ -40,7 +40,7 @@ def settled_end_is_ignored() -> BugPatch:
 
 
 def offsets_do_not_wait_for_records() -> BugPatch:
-    return patch("sharding.standbys.round_writer._is_due", lambda cut, *_: cut.offsets is not None)
+    return patch("sharding.standbys.exactness._list_reached", lambda cut, _extents: {*cut.ticks})
 
 
 def writer_is_not_checked() -> BugPatch:

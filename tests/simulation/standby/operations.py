@@ -73,7 +73,6 @@ class Operator(Workload):
         partition = self._random.randrange(topic.record.partition_count)
         end = self._random.randint(0, topic.partitions[partition].end)
         removal = self._begin_removal(topic.name, lambda index, record: index == partition and record.offset < end)
-        self._model.may_drop_splits |= topic.name == STREAM
         self.client.forget_leader(topic.name, partition)
         node_id, _ = await self.client.leader(topic.name, partition)
         request = DeleteRecordsRequest(

@@ -281,7 +281,6 @@ class StandbyScenario(PhasedScenario):
     async def _complete_switch(self) -> None:
         while (result := await run_command(self._standby, "switch", self._primary.pick_url())).code:
             self._obstacle = result.output
-            await self._accept_dropped_splits()
             await asyncio.sleep(0.3)
 
     def _list_lost_records(self, old: Site, new: Site) -> Iterator[str]:
@@ -314,14 +313,7 @@ class StandbyScenario(PhasedScenario):
         run = partial(run_command, self._standby, "run")
         while (result := await run(self._primary.pick_url(), "--once", *flags)).code:
             self._obstacle = result.output
-            await self._accept_dropped_splits()
             await asyncio.sleep(0.3)
-
-    async def _accept_dropped_splits(self) -> None:
-        """Follow the advice of the last command, if DeleteRecords has outrun the copy of the stream."""
-        if self._model.explains_problem(self._obstacle):
-            self.world.counts["losses accepted"] += 1
-            await run_command(self._standby, "run", self._primary.pick_url(), "--once", "--accept-loss-of", STREAM)
 
     # The end
 

@@ -8,18 +8,24 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
+from gateway.wire.error_codes import ErrorCode
+from gateway.wire.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from sharding.api.groups import CommittedOffset
 from sharding.api.transactions import OffsetCommitSpec
-from sharding.backups import cuts
+from sharding.backups import cuts, holds
+from sharding.errors import NotLeaderError
 from sharding.transactions.markers import MarkerWriter
 from store.model.events import Record
 from tests.support.backup_nodes import BackupNodes, backup_nodes, deny_exact_cuts
+from tests.support.raw_kafka import RawClient
 from tests.support.transactions import TransactionalProducer
 from timesplit.backups import inexact_cut
+from timesplit.backups.holds import TopicHold
 from timesplit.backups.layout import commit_backup, read_backup
 from timesplit.backups.restore import restore
 from timesplit.backups.topic_saver import TopicSaver
 from timesplit.commands import backup as backup_command
+from timesplit.errors import EXIT_INEXACT
 
 COMPACTED = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}
 
@@ -80,6 +86,11 @@ async def read_progress(nodes: BackupNodes, group: str = "copier") -> tuple[int,
 
 def exactly(number: int) -> tuple[int, list[int], int]:
     return number, list(range(1, number + 1)), number
+
+
+def lose_holds(monkeypatch) -> None:
+    """Let DeleteRecords and compaction overtake a backup, as they can on a node that has just restarted."""
+    monkeypatch.setattr(TopicHold, "_send", lambda _: None)
 
 
 def before_saving(monkeypatch, name: str, work, times: int = 1) -> None:
@@ -183,6 +194,7 @@ async def test_a_tail_is_read_again_after_release_0_4_has_rewritten_the_manifest
 
 async def test_in_an_inexact_backup_the_outputs_end_after_the_changelogs(tmp_path, monkeypatch):
     deny_exact_cuts(monkeypatch)
+    lose_holds(monkeypatch)
     monkeypatch.setattr(inexact_cut, "CHANGELOG_SUFFIX", "state")
     async with application(tmp_path) as (nodes, copier):
 
@@ -267,10 +279,71 @@ async def test_a_commit_whose_markers_are_late_makes_the_backup_inexact_but_lose
         result = await nodes.run_command(backup_command.command, "--json")
         report = json.loads(result.stdout)
         (warning,) = report["warnings"]
-        assert (result.return_value, report["exact"], "'copier'" in warning) == (0, False, True)
+        assert (result.return_value, report["exact"], "'copier'" in warning) == (EXIT_INEXACT, False, True)
         (warning,) = await roll_back(nodes)
         assert "'copier'" in warning
         assert await read_progress(nodes) == exactly(2)
+
+
+async def test_a_backup_may_lose_results_if_a_commit_has_reached_only_its_group(tmp_path, monkeypatch):
+    monkeypatch.setattr(cuts, "ATTEMPTS_S", 0)
+    monkeypatch.setattr(inexact_cut, "MARKER_WAIT_S", 0)
+    async with application(tmp_path) as (nodes, copier):
+        await copier.copy()
+
+        async def fail(*_):
+            raise NotLeaderError
+
+        monkeypatch.setattr(MarkerWriter, "write_marker", fail)
+        await copier.copy()
+        result = await nodes.run_command(backup_command.command)
+        assert (result.return_value, "repeat or lose results: 'copier'" in result.output) == (EXIT_INEXACT, True)
+
+
+async def test_a_backup_is_inexact_if_its_user_may_not_list_all_groups(tmp_path):
+    async with application(tmp_path) as (nodes, _):
+        allow = {"principal": "User:*", "operation": "all"}
+        acls = [allow | {"resource_type": kind, "name": "*"} for kind in ("topic", "group")]
+        acls.append(allow | {"resource_type": "cluster"})
+        acls.append({"principal": "User:*", "operation": "describe", "resource_type": "cluster", "permission": "deny"})
+        await nodes.http("POST", "/acls", {"acls": acls})
+        result = await nodes.run_command(backup_command.command)
+        assert (result.return_value, "Describe on the cluster" in result.output) == (EXIT_INEXACT, True)
+
+
+async def delete_input(nodes: BackupNodes, offset: int, timeout_ms: int) -> ErrorCode:
+    host, port = nodes.addresses[1][0].split(":")
+    client = await RawClient.connect((host, int(port)))
+    try:
+        request = DeleteRecordsRequest([DeleteRecordsTopic("in", [DeleteRecordsPartition(0, offset)])], timeout_ms)
+        return ErrorCode((await client.call("delete_records", 2, request)).topics[0].partitions[0].error_code)
+    finally:
+        await client.close()
+
+
+async def test_a_backup_holds_back_deletions_and_compaction_until_it_ends_or_is_gone(tmp_path, monkeypatch):
+    async with application(tmp_path) as (nodes, copier):
+        codes = []
+
+        async def overtake():
+            await copier.copy()
+            await nodes.compact()
+            codes.append(await delete_input(nodes, 3, 100))
+
+        await copier.copy(2)
+        monkeypatch.setattr("timesplit.backups.holds.RELEASE_S", 3_600)
+        before_saving(monkeypatch, "state", overtake)
+        await nodes.backup()
+        codes.append(await delete_input(nodes, 3, 60_000))
+        assert (codes, nodes.warnings) == ([ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NONE], [])
+        await roll_back(nodes)
+        assert await read_progress(nodes) == exactly(2)
+
+        for bound in ("LEASE_S", "HOLD_S_MAX"):
+            await nodes.node(1).backup_holds.hold(bound, [nodes.node(1).topics.get("in").topic_id])
+            with monkeypatch.context() as patches:
+                patches.setattr(holds, bound, 0.1)
+                assert await delete_input(nodes, 4, 60_000) is ErrorCode.NONE
 
 
 async def test_a_backup_without_an_exact_cut_is_inexact_only_with_transactions(tmp_path, monkeypatch):
@@ -296,6 +369,7 @@ async def test_a_backup_without_an_exact_cut_is_inexact_only_with_transactions(t
 async def test_a_compaction_after_the_cut_leads_to_a_later_cut_and_then_to_a_warning(
     tmp_path, monkeypatch, compaction_count, expected
 ):
+    lose_holds(monkeypatch)
     async with application(tmp_path) as (nodes, copier):
         await copier.copy(2)
         await nodes.compact()

@@ -640,7 +640,7 @@ async def test_open_transactions_end_as_their_coordinator_decided(
         node = await nodes.start(1)
         assert [one.value for one in await read_topic(node, "plain")] == [b"decided"]
         again = TransactionalProducer(node, "undecided")
-        assert (await again.init()).producer_id > producer.identity.producer_id
+        assert (await again.init()).producer_id != producer.identity.producer_id
         await again.write(topic, 0, [Record(0, 1, None, b"again")], wall_ms())
 
 

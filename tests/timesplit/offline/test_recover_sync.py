@@ -12,9 +12,10 @@ from sharding.api.sync import SyncState
 from sharding.api.topics import NewTopic
 from sharding.services.inserts import Inserts
 from sharding.streams.runs import seal_runner
-from sharding.sync.stored_records import iter_records, select_offsets
+from sharding.streams.stored_records import iter_records
 from sharding.topics.batch_builder import NewRecord
 from store.model.queries import EventsQuery
+from store.records.event_rows import select_offsets
 from tests.support.environments import merge_in_thread
 from tests.support.sync_link import SyncLink
 from tests.support.synced_nodes import SCHEMA, Cloud, Edge, make_destination, numbered
@@ -192,7 +193,7 @@ async def test_the_origin_headers_around_a_loss_show_which_offsets_to_copy_from_
         origins = [dict(one.headers)["timesplit.source"] for one in await query_records(cloud[1])]
         offsets = [int(one.removeprefix(b"plant/0:")) for one in origins]
         (missing,) = [(before + 1, after) for before, after in pairwise(offsets) if after > before + 1]
-        lost = await query_records(edge, conditions=select_offsets(0, *missing))
+        lost = await query_records(edge, conditions=select_offsets({0: range(*missing)}))
         inserts = Inserts(cloud[1], now_ms=cloud[1].now_ms, limiter=anyio.CapacityLimiter(1))
         rows = [NewRecord(one.value, timestamp_ms=one.timestamp_ms) for one in lost]
         await inserts.insert(cloud[1].topics.get("t"), rows)

@@ -8,6 +8,7 @@ import pytest
 
 from sharding.api.topics import NewTopic
 from sharding.standbys import history_reads, record_reads, tick_copies
+from sharding.streams.stored_records import list_splits
 from store.model.queries import AggregateQuery
 from store.records.batches import Compression, encode_batch
 from tests.support import partitions
@@ -86,7 +87,7 @@ async def test_a_page_of_history_reads_only_its_own_splits_and_offsets(tmp_path)
         page = await history_reads.read_history(stream, manifests, spans, 38, 1 << 20)
         assert [records.end_offset for records in page.partitions.values()] == [121, 139]
         assert page.next_offset_count == 38 * history_reads.GROWTH_MAX
-        assert history_reads._find_times(manifests, {0: range(100, 121)}) == manifests[1].span
+        assert list_splits(manifests, {0: range(100, 121)}) == [manifests[1]]
         assert (await history_reads.read_history(stream, manifests, spans, 38, 500)).next_offset_count < 38
 
 

@@ -144,8 +144,9 @@ async def test_a_transaction_is_aborted_before_its_producer_learns_that_a_write_
 
 
 async def test_an_influxdb_write_that_meets_the_fence_gets_503(tmp_path):
-    async with standby_pair(tmp_path) as pair, httpx.AsyncClient(base_url=get_url(pair.a), verify=False) as client:
-        assert (await client.post("/write?db=t", content=b"cpu load=1")).status_code == 204
+    async with standby_pair(tmp_path) as pair, httpx.AsyncClient(verify=False) as client:
+        url = f"http://{get_url(pair.a)}/write?db=t"
+        assert (await client.post(url, content=b"cpu load=1")).status_code == 204
         await pair.check_equal()
         insert = Inserts.insert_batches
 
@@ -154,7 +155,7 @@ async def test_an_influxdb_write_that_meets_the_fence_gets_503(tmp_path):
             return await insert(*arguments, **options)
 
         with patch.object(Inserts, "insert_batches", insert_after_fence):
-            response = await client.post("/write?db=t", content=b"cpu load=2")
+            response = await client.post(url, content=b"cpu load=2")
         assert (response.status_code, "standby" in response.text) == (503, True)
 
 

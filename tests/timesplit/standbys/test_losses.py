@@ -6,7 +6,8 @@ import shutil
 import pytest
 
 from sharding.api.standbys import FollowMode
-from sharding.standbys import round_writer, service
+from sharding.standbys import progress
+from sharding.standbys.local_state import LocalReader
 from store.model.events import Record
 from tests.support.standby_history import history_pair
 from tests.support.standby_pair import get_url, standby_pair
@@ -23,30 +24,24 @@ async def expire(pair, name):
 
 
 @pytest.mark.parametrize("copied_count", [pytest.param(0, marks=pytest.mark.evidence), 2])
-async def test_expired_records_are_reported_in_full_and_skipped_at_once_on_request(tmp_path, copied_count):
+async def test_expired_records_are_reported_and_stop_neither_their_topic_nor_a_group(tmp_path, copied_count):
     async with history_pair(tmp_path) as pair:
-        await create(pair.a, "t")
+        await create(pair.a, "t", 7)
         if copied_count:
             await pair.a.produce("t", 0, make_rows(*range(copied_count)))
         await pair.check_equal()
         await pair.a.produce("t", 0, make_rows(*range(1_000)))
-        await expire(pair, "t")
-        for _ in range(3):
-            assert f"offsets {copied_count} to {copied_count + 999} " in (await pair.carry()).problems["t"].text
-        await pair.start(accept=["t"])
-        assert [(await pair.carry()).is_complete for _ in range(3)][-1]
-
-
-async def test_run_lists_the_offsets_of_every_partition(tmp_path):
-    async with history_pair(tmp_path) as pair:
-        await create(pair.a, "t", 7)
-        await pair.check_equal()
-        for index in range(7):
+        for index in range(1, 7):
             await pair.a.produce("t", index, make_rows(1, 2))
         await expire(pair, "t")
-        printed = (await pair.run_command("run", get_url(pair.a), "--once")).output
-        assert all(f"offsets 0 to 1 of partition {index}" in printed for index in range(7))
-        assert "and offsets of 2 more partitions" in (await pair.describe()).topics[0].problem
+        await commit(pair.a, "g", ("t", 1, 2, ""))
+        result = await pair.run_command("run", get_url(pair.a), "--once")
+        assert (result.return_value, await list_commits(pair.b, "g")) == (0, [("t", 1, 2, "")])
+        status = await pair.run_command("status")
+        assert status.return_value == 0
+        for output in (result.output, status.output):
+            assert f"offsets {copied_count} to {copied_count + 999} of partition 0" in output
+            assert all(f"offsets 0 to 1 of partition {index}" in output for index in range(1, 7))
 
 
 async def test_records_that_expired_before_the_topic_became_a_stream_are_reported(tmp_path):
@@ -57,10 +52,9 @@ async def test_records_that_expired_before_the_topic_became_a_stream_are_reporte
         await pair.a.produce("t", 0, make_rows(3, 4, 5))
         await expire(pair, "t")
         await pair.a.configure("t", STREAM)
-        assert "offsets 2 to 4 " in (await pair.catch_up()).problems["t"].text
-        await pair.start(accept=["t"])
         await pair.a.produce("t", 0, make_rows(6))
         await pair.check_equal()
+        assert "offsets 2 to 4 " in (await pair.describe()).topics[0].skipped
 
 
 @pytest.mark.parametrize("is_noticed", [True, False], ids=["older catalog", "catalog has grown again"])
@@ -109,7 +103,7 @@ async def test_a_first_copy_that_outlasts_the_tombstones_stops_and_then_continue
 
 
 async def test_status_names_the_cause_of_a_lasting_delay(tmp_path, monkeypatch):
-    monkeypatch.setattr(round_writer, "STALLED_MS", 0)
+    monkeypatch.setattr(progress, "STALLED_MS", 0)
     async with standby_pair(tmp_path) as pair:
         await create(pair.a, "t")
         await pair.check_equal()
@@ -139,10 +133,10 @@ async def test_a_rejoin_keeps_empty_topics_and_drops_the_offsets_that_only_it_ha
 
 
 async def test_an_erasure_returns_to_a_topic_that_had_no_leader_at_the_promotion(tmp_path, monkeypatch):
-    read_local_state = service.read_local_state
+    read = LocalReader.read
 
-    async def read_without_partitions(node):
-        return dataclasses.replace(await read_local_state(node), partitions={}, obstacle="A shard has no leader.")
+    async def read_without_partitions(reader):
+        return dataclasses.replace(await read(reader), partitions={}, obstacle="A shard has no leader.")
 
     async with standby_pair(tmp_path) as pair:
         await create(pair.a, "t")
@@ -150,7 +144,7 @@ async def test_an_erasure_returns_to_a_topic_that_had_no_leader_at_the_promotion
         await pair.check_equal()
         await pair.a.node(1).erasures.erase("t", b"k1")
         with monkeypatch.context() as patch:
-            patch.setattr(service, "read_local_state", read_without_partitions)
+            patch.setattr(LocalReader, "read", read_without_partitions)
             await promote_and_swap(pair)
         await pair.start(FollowMode.REJOIN, discard=["t"])
         await pair.check_equal()

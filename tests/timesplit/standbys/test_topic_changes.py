@@ -117,9 +117,6 @@ async def test_a_copy_begins_after_expired_history_and_stops_behind_it(tmp_path)
         await check_compared(pair, "s")
         await check_compared(pair, "restored")
         await write_and_expire(100)
-        assert (await pair.catch_up()).problems["s"].is_loss
-        assert len(await list_events(b, "s")) == 20
-        await pair.start(accept=["s"])
         await check_compared(pair, "s")
 
 
@@ -160,11 +157,10 @@ async def test_deleted_records_are_followed_and_expired_ones_need_consent(tmp_pa
         await delete_records(a, "deleted", 0, 4)
         await a.apply_retention("expired", "retention.ms")
         b.skipped_ms = a.skipped_ms
-        problems = (await pair.catch_up()).problems
-        assert [*problems] == ["expired"]
-        assert "offsets 2 to 4 of partition 0" in problems["expired"].text
-        await pair.start(accept=["expired"])
         await pair.check_equal()
+        skips = {topic.name: topic.skipped for topic in (await pair.describe()).topics if topic.skipped}
+        assert [*skips] == ["expired"]
+        assert "offsets 2 to 4 of partition 0" in skips["expired"]
 
 
 async def test_a_shorter_default_retention_on_the_standby_deletes_nothing(tmp_path):
@@ -207,21 +203,21 @@ async def test_each_side_compacts_and_missed_tombstones_stop_the_copy(tmp_path, 
         assert b"k1" not in [row.key for row in (await b.read_log("c", 1))[0][2]]
 
 
-async def test_a_stream_whose_uncopied_split_was_dropped_stops_and_is_copied_again_on_request(tmp_path):
+async def test_a_stream_whose_uncopied_split_was_dropped_is_copied_again_with_its_own_settings(tmp_path):
     async with history_pair(tmp_path) as pair:
         a = pair.a
         await create(a, "s", 1, STREAM)
         await write_split(a, "s", 0)
         await pair.check_equal()
+        await pair.b.configure("s", {"min.insync.replicas": "1"})
         for first in (10, 20):
             await write_split(a, "s", first)
         await delete_records(a, "s", 0, 20)
         await expire(a)
-        problem = (await pair.catch_up()).problems["s"]
-        assert ("DeleteRecords" in problem.text, "--accept-loss-of" in problem.text) == (True, True)
-        assert len(await list_events(pair.b, "s")) == 10
+        await pair.catch_up()
+        assert "DeleteRecords" in (await pair.describe()).topics[0].skipped
+        assert pair.b.node(1).topics.get("s").configs["min.insync.replicas"] == "1"
 
-        await pair.start(accept=["s"])
         await write_split(a, "s", 30)
         await check_compared(pair, "s")
         assert len(await list_events(pair.b, "s")) == 20

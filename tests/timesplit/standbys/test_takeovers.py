@@ -1,0 +1,172 @@
+"""A cluster that takes another's place rewinds its consumers, and lets its producers repeat only their last commit."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+from aiokafka import AIOKafkaConsumer, TopicPartition
+from aiokafka.errors import OffsetOutOfRangeError
+
+from gateway.kafka import stale_positions
+from gateway.wire.messages.metadata import MetadataRequest
+from sharding.errors import InvalidTransactionStateError, ProducerFencedError
+from sharding.shards import takeover_timers
+from sharding.shards.write_split import RECOVERY_EPOCH_STEP
+from tests.support.raw_kafka import RawClient
+from tests.support.standby_pair import standby_pair
+from tests.support.transactions import TransactionalProducer
+from tests.support.view_node import START_MS
+from timesplit.commands import restore
+
+from .test_rounds import STREAM, create, make_rows
+
+
+@pytest.fixture(autouse=True)
+def short_wait(monkeypatch):
+    monkeypatch.setattr(takeover_timers, "TAKEOVER_WAIT_S", 0.05)
+    monkeypatch.setattr(stale_positions, "METADATA_WAIT_S", 0.1)
+
+
+def split_address(address):
+    host, port = address.split(":")
+    return host, int(port)
+
+
+async def copy(pair, kind):
+    await (pair.a.backup() if kind == "restore" else pair.check_equal())
+
+
+async def take_over(pair, kind):
+    if kind == "switch":
+        await pair.switch()
+    elif kind == "promotion":
+        await pair.run_command("promote", "--force")
+    else:
+        pair.b.backup_storage = pair.a.backup_storage
+        assert (await pair.b.run_command(restore.command)).return_value == 0
+
+
+@asynccontextmanager
+async def consume_from(nodes, name, offset, **settings):
+    """A consumer with this position cannot be told from one that has read up to it in another cluster."""
+    async with AIOKafkaConsumer(bootstrap_servers=nodes.addresses[1][0], fetch_max_wait_ms=50, **settings) as consumer:
+        consumer.assign([partition := TopicPartition(name, 0)])
+        if offset is not None:
+            consumer.seek(partition, offset)
+        await consumer.position(partition)
+        yield consumer
+
+
+async def read_first_offset(nodes, name, offset, **settings):
+    async with consume_from(nodes, name, offset, **settings) as consumer:
+        return (await consumer.getone()).offset
+
+
+@pytest.mark.parametrize("kind", ["promotion", "restore"])
+async def test_a_consumer_without_epochs_is_rewound_to_the_takeover_of_a_topic_or_view(tmp_path, kind):
+    names = ["rewound", "strict", "listed", "live", "sealed"]
+    async with standby_pair(tmp_path) as pair:
+        a, b = pair.a, pair.b
+        for name in names:
+            await create(a, name, 1, {**STREAM, "lateness.ms": str(1 << 50)})
+            await a.produce(name, 0, make_rows(1, 2, 3))
+            await a.node(1).streams.get(name).tick(START_MS + 2)
+        await copy(pair, kind)
+        await take_over(pair, kind)
+        for name in names:
+            await b.produce(name, 0, make_rows(*range(10, 20)))
+            await b.node(1).streams.get(name).tick(START_MS + 20)
+        await b.seal(b.node(1).topics.get("sealed"))
+
+        assert await read_first_offset(b, "rewound", 8) == 3
+        assert [await read_first_offset(b, f"{name}.__time", 8) for name in ("live", "sealed")] == [2, 2]
+        with pytest.raises(OffsetOutOfRangeError):
+            await read_first_offset(b, "strict", 8, auto_offset_reset="none")
+        async with consume_from(b, "listed", None) as consumer:
+            await consumer.beginning_offsets(consumer.assignment())
+            await b.produce("listed", 0, make_rows(21))
+            assert (await consumer.getone()).offset == 13
+        # Once the consumers have had their turn, a position may come from this cluster.
+        assert await read_first_offset(b, "rewound", 8) == 8
+
+
+async def test_no_position_is_doubted_after_a_switch_or_a_day_after_a_promotion(tmp_path, monkeypatch):
+    async with standby_pair(tmp_path) as pair:
+        await create(pair.a, "t")
+        await pair.check_equal()
+        await take_over(pair, "switch")
+        await pair.b.produce("t", 0, make_rows(1, 2, 3))
+        assert await read_first_offset(pair.b, "t", 2) == 2
+
+        await pair.check_equal()
+        await take_over(pair, "promotion")
+        await pair.a.produce("t", 0, make_rows(4, 5, 6))
+        monkeypatch.setattr(stale_positions, "TAKEOVER_MS_MAX", 0)
+        assert await read_first_offset(pair.a, "t", 5) == 5
+
+
+@pytest.mark.parametrize("kind", ["switch", "promotion", "restore"])
+async def test_the_epochs_end_at_the_takeover_and_a_producer_can_only_repeat_its_last_commit(tmp_path, kind):
+    async with standby_pair(tmp_path) as pair:
+        a, b = pair.a, pair.b
+        topic = await create(a, "t")
+        producers = {name: TransactionalProducer(a.node(1), name) for name in ("flink", "kip-890", "open", "running")}
+        for producer in producers.values():
+            await producer.init()
+        await copy(pair, kind)
+        identities = {name: producer.identity for name, producer in producers.items()}
+        for name, producer in producers.items():
+            await producer.write(topic, 0, make_rows(1), a.now_ms())
+            if name != "open":
+                await producer.end(is_commit=True, raises_epoch=name == "kip-890")
+            else:
+                await producer.end(is_commit=False)
+                await a.node(1).transactions.add(name, producer.identity, groups=["g"])
+        await copy(pair, kind)
+        old_epoch = a.node(1).partitions.get(topic, 0).leader_epoch
+        await take_over(pair, kind)
+
+        node = b.node(1)
+        await b.produce("t", 0, make_rows(2, 3))
+        partition = node.partitions.get(node.topics.get("t"), 0)
+        assert partition.leader_epoch > old_epoch + RECOVERY_EPOCH_STEP
+        assert partition.find_epoch_end(old_epoch) == (old_epoch, partition.high_watermark - 2)
+
+        def commit(name):
+            return node.transactions.end(name, identities[name], is_commit=True, bumps_epoch=name == "kip-890")
+
+        await commit("flink")
+        await commit("kip-890")
+        with pytest.raises((InvalidTransactionStateError, ProducerFencedError)):
+            await commit("open")
+        # Its transaction may have begun in the other cluster, and aiokafka commits in spite of a failed write.
+        with pytest.raises(ProducerFencedError):
+            await node.transactions.add("running", identities["running"], groups=["g"])
+        with pytest.raises(ProducerFencedError):
+            await commit("running")
+        restarted = await node.transactions.init("flink", 60_000)
+        assert restarted.producer_id != identities["flink"].producer_id
+        with pytest.raises(ProducerFencedError):
+            await commit("flink")
+
+
+async def test_every_node_reports_the_raised_epochs(tmp_path):
+    async with standby_pair(tmp_path, (1, 3)) as pair:
+        await create(pair.a, "t", 3)
+        await pair.check_equal()
+
+        async def list_epochs():
+            epochs = []
+            for kafka_address, _ in pair.b.addresses.values():
+                client = await RawClient.connect(split_address(kafka_address))
+                response = await client.call("metadata", 12, MetadataRequest(None))
+                epochs += [
+                    one.leader_epoch for topic in response.topics if topic.name == "t" for one in topic.partitions
+                ]
+                await client.close()
+            return epochs
+
+        assert max(await list_epochs()) < RECOVERY_EPOCH_STEP
+        await take_over(pair, "promotion")
+        for member in pair.b.running:
+            await member.node.shard_access.catalog_barrier()
+        assert min(await list_epochs()) > RECOVERY_EPOCH_STEP
