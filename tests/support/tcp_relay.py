@@ -61,6 +61,7 @@ class TcpRelay:
         self._rotation = itertools.cycle(self._targets)
         self._bytes_per_s, self._latency_s = bytes_per_s, latency_s
         self._chunks_in_flight_max = chunks_in_flight_max
+        self._connections: set[asyncio.Task] = set()
         self._listener = self._make_socket()
         self._listener.bind(("127.0.0.1", 0))
         self._listener.listen()
@@ -78,6 +79,18 @@ class TcpRelay:
         self._thread.join()
         self._loop.close()
         self._listener.close()
+
+    def move(self, target: str) -> None:
+        """Lead to another server from now on, as a moved DNS name does, and close the present connections."""
+        host, port = target.split(":")
+
+        def replace_target() -> None:
+            self._targets = [(host, int(port))]
+            self._rotation = itertools.cycle(self._targets)
+            for task in self._connections:
+                task.cancel()
+
+        self._loop.call_soon_threadsafe(replace_target)
 
     def _run(self) -> None:
         with suppress(asyncio.CancelledError):
@@ -98,7 +111,8 @@ class TcpRelay:
                 client, _ = await self._loop.sock_accept(self._listener)
                 if self.is_up:
                     self.connection_count += 1
-                    connections.create_task(self._relay(client))
+                    self._connections.add(task := connections.create_task(self._relay(client)))
+                    task.add_done_callback(self._connections.discard)
                 else:
                     client.close()
 

@@ -164,6 +164,12 @@ RELEASE_GROUPS = (
         "evidence/test_standby_sites.py evidence/test_standby_commands.py timesplit/standbys",
         is_serial=True,
     ),
+    Group(
+        "takeovers",
+        "Four client libraries that keep running through a switch, a promotion, a restore and a recovery",
+        "clients/test_takeovers.py",
+        is_serial=True,
+    ),
     Group("soak", "Three aged nodes under load and leader kills", "evidence/test_soak.py", is_serial=True),
 )
 
