@@ -85,7 +85,9 @@ class OffsetDecoder:
         topics = [(record.name, record.topic_id) for record in records]
         if topics == self._topics and captured == self._captured:
             return self._table
-        ids, known = (self._ids, self._table.groups) if topics == self._topics else (_map_ids(records), {})
+        has_same_topics = topics == self._topics
+        ids = self._ids if has_same_topics else _map_ids(records)
+        known: Mapping[str, GroupOffsets] = self._table.groups if has_same_topics else {}
         groups: dict[str, GroupOffsets] = {}
         for shard_offsets in captured:
             origins = dict(shard_offsets.origins)

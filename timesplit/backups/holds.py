@@ -42,6 +42,6 @@ class TopicHold:
 
     def _send(self) -> None:
         body = {"hold_id": self._hold_id, "topic_ids": sorted(self._topic_ids)}
-        with suppress(ClientError, RetriesExhaustedError), limit_retries(lambda *_: True):
+        with suppress(ClientError, RetriesExhaustedError), limit_retries(lambda _error, _waited_s: True):
             self._client.request("POST", "/backup/holds", body=body)
         self._is_shrunk, self._sent_s = False, time.monotonic()
