@@ -291,6 +291,7 @@ def inherit_pins(pins: Pins) -> Pins:
 
 def make_replaced_error(topic: str) -> SourceError:
     return SourceError(
-        f"The topic {topic!r} was deleted and created again, so the app's progress does not apply to it. To read the"
-        f" new topic, {NEW_VERSION}. If the topic was restored from a backup with the app's offsets, restart the app."
+        f"The topic {topic!r} is not the one that the app has read. After a restore with the app's offsets, or the"
+        " promotion of a standby, restart the app. If the topic was deleted and created again, the app's progress does"
+        f" not apply to it. To read the new topic, {NEW_VERSION}."
     )

@@ -1,4 +1,4 @@
-"""Ends a partition's takeover a few seconds after the first consumer without leader epochs has come for it."""
+"""Ends a partition's takeover shortly after the first consumer without leader epochs has come for it."""
 
 import asyncio
 from typing import Final
@@ -8,8 +8,8 @@ from .commands.takeovers import EndTakeover
 from .shard import Shard
 from .shard_state import Chain
 
-TAKEOVER_WAIT_S: Final = 5.0
-"""The consumers behind one address all reconnect within this time."""
+TAKEOVER_WAIT_S: Final = 15.0
+"""The consumers behind one address all reconnect within this time. librdkafka tries only every ten seconds."""
 
 
 def end_takeover_soon(shard: Shard, chain: Chain) -> None:

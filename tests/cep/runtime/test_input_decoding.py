@@ -205,7 +205,7 @@ async def test_an_app_keeps_its_pin_through_a_schema_change_a_restart_and_a_rest
 
         cluster.node.delete("/api/v1/topics/pinned")
         cluster.create("pinned", TWICE)
-        await wait_for_error(runner, cep.SourceError, "The topic 'pinned' was deleted and created again")
+        await wait_for_error(runner, cep.SourceError, "The topic 'pinned' is not the one that the app has read")
 
 
 async def test_an_app_waits_for_the_registry_and_a_denied_id_stays_unreadable(cluster: Cluster) -> None:
