@@ -17,7 +17,8 @@ from .lasting_clients import LIBRARIES, PARTITIONS
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
-DEADLINE_S = 150
+# kafka-python may repeat a rejected batch until its delivery timeout of 120 s.
+DEADLINE_S = 240
 LOST_COUNT = 20
 
 

@@ -113,20 +113,21 @@ class TcpRelay:
                     self.connection_count += 1
                     self._connections.add(task := connections.create_task(self._relay(client)))
                     task.add_done_callback(self._connections.discard)
+                    # A task that is cancelled before its first step runs none of its code.
+                    task.add_done_callback(lambda _task, client=client: client.close())
                 else:
                     client.close()
 
     async def _relay(self, client: socket.socket) -> None:
-        with client:
-            await asyncio.sleep(2 * self._latency_s)  # TCP's handshake
-            for target in itertools.islice(self._rotation, len(self._targets)):
-                with self._make_socket() as server:
-                    try:
-                        await self._loop.sock_connect(server, target)
-                    except ConnectionError:
-                        continue
-                    await self._exchange(client, server)
-                    return
+        await asyncio.sleep(2 * self._latency_s)  # TCP's handshake
+        for target in itertools.islice(self._rotation, len(self._targets)):
+            with self._make_socket() as server:
+                try:
+                    await self._loop.sock_connect(server, target)
+                except ConnectionError:
+                    continue
+                await self._exchange(client, server)
+                return
 
     async def _exchange(self, client: socket.socket, server: socket.socket) -> None:
         turns = _Turns()
