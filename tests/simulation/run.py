@@ -149,6 +149,8 @@ def _run_scenario(
         stack.enter_context(scenario.cluster.files.patched())
         stack.enter_context(scenario.cluster.run_files.patched())
         stack.enter_context(DeletionMonitor(scenario.cluster, folder).patched())
+        # The checkers read one partition after another, and would wait in each.
+        stack.enter_context(patch("sharding.shards.takeover_timers.TAKEOVER_WAIT_S", 0.2))
         stack.enter_context(scenario.patches())
         operator = world.new_loop("operator")
         task = operator.start(scenario.run())
