@@ -111,7 +111,7 @@ def test_backup_and_restore_work_with_exactly_the_documented_acls(
     allow("Describe", "--cluster")
     allow("Read", "--group", "visible")
     saved = run("backup", folder, "visits", *operator)
-    assert (saved.code, "may not describe" in saved.err, "hidden" in saved.err) == (0, True, False)
+    assert (saved.code, "may not describe" in saved.err, "hidden" in saved.err) == (5, True, False)
     allow("Describe", "--group", "hidden")
     saved = run("backup", folder, "visits", *operator)
     assert (saved.code, saved.err) == (0, "")

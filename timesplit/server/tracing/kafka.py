@@ -150,6 +150,7 @@ class _TracedConnection:
         self.redirects = connection.redirects
         self.fetch_state = connection.fetch_state
         self.retries = connection.retries
+        self.positions = connection.positions
         self.may_forget_brokers = connection.may_forget_brokers
         self.login = connection.login
         self.mute = connection.mute
