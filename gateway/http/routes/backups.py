@@ -32,7 +32,7 @@ from store.records.erasure_ledger import LedgerEntry
 
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute, Needs
-from ..authorization import audit_success, get_requester
+from ..authorization import audit_success, filter_describable, get_requester
 from ..parameters import TICKS_NAMES, parse_after_tick, parse_flag, read_parameters
 from ..problems import HttpError
 from ..request_access import get_request_access
@@ -318,6 +318,7 @@ class BackupEndpoints:
     @ApiRoute("POST /backup/holds", "`Read` topic", status=204, body=HoldRequest, is_audited=False, allows_standby=True)
     async def hold_topics(self, request: Request) -> Response:
         """Hold back DeleteRecords and compaction in topics for a minute, or end that."""
+        filter_describable(self.node.access, get_requester(request), ResourceType.TOPIC, ())
         body = await self.admission.read_json(request, HoldRequest)
         may_read = partial(self.node.access.is_allowed, get_requester(request), Operation.READ, ResourceType.TOPIC)
         wanted = {*body.topic_ids}
@@ -348,6 +349,7 @@ class BackupEndpoints:
     )
     async def load_transactional_ids(self, request: Request) -> Response:
         """Add saved transactional ids that do not exist."""
+        filter_describable(self.node.access, get_requester(request), TRANSACTIONAL_ID, ())
         body = await self.admission.read_json(request, LoadTransactionalIdsRequest)
         may_write = partial(self.node.access.is_allowed, get_requester(request), Operation.WRITE, TRANSACTIONAL_ID)
         allowed = [saved for saved in body.ids if may_write(saved.name)]

@@ -166,9 +166,6 @@ BODIES = {
 }
 OPEN_TO_ALL = {name for name, route in index_routes().items() if route.permission == OPEN} | {"GET /cluster"}
 
-# These skip each topic or id that the user may not use, and do not deny the whole request.
-PER_ITEM = {"POST /backup/holds", "POST /restore/transactional-ids"}
-
 # These have other error bodies, and their own tests of authorization.
 OTHER_APIS = {name for name, operation in index_routes().items() if operation.error_type is not None}
 
@@ -194,7 +191,7 @@ def test_every_route_is_declared_exactly_once() -> None:
     assert served == index_routes().keys()
 
 
-@pytest.mark.parametrize("name", sorted(index_routes().keys() - OPEN_TO_ALL - PER_ITEM - OTHER_APIS))
+@pytest.mark.parametrize("name", sorted(index_routes().keys() - OPEN_TO_ALL - OTHER_APIS))
 async def test_a_request_without_a_matching_acl_is_denied(name: str) -> None:
     """Check for 401 without a login and 403 with the missing permission. Neither reveals whether a topic exists."""
     api = await make_secured_api()
