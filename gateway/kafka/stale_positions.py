@@ -1,8 +1,9 @@
-"""Rewinds the consumers that have outlived another cluster, and cannot notice that by leader epochs.
+"""Rewinds the consumers that have outlived another cluster, so that they skip no new record.
 
-After a takeover, new records get the offsets of the lost ones. For the first seconds in which such consumers fetch a
-partition, it serves them no records. A position beyond the takeover cannot come from this cluster then, unless the same
-connection has looked it up. It gets OFFSET_OUT_OF_RANGE, and the reset that follows gets the takeover's offset.
+After a takeover, new records get the offsets of the lost ones. A partition withholds them for some seconds from the
+first consumer that comes for them. Nobody has read them yet, so a position beyond the takeover is either from the other
+cluster, or the latest offset of a member whose group was lost. It gets OFFSET_OUT_OF_RANGE, and the reset that follows
+gets the takeover's offset. Consumers without leader epochs have a wait of their own, if they come later.
 
 A group member rejoins instead, and continues at the committed offset. It must not commit its old position before that.
 docs/decisions/0174 has the alternatives and the limits.
@@ -10,11 +11,15 @@ docs/decisions/0174 has the alternatives and the limits.
 
 import asyncio
 from collections import deque
+from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from sharding.api.partitions import FetchResult, PartitionApi, Takeover
 from sharding.errors import NotLeaderError, OffsetOutOfRangeError, UnknownMemberError
+from store.records.batches import split_batches
 
 TAKEOVER_MS_MAX: Final = 86_400_000
 """A consumer that comes later is more likely to have its position from this cluster."""
@@ -38,42 +43,67 @@ class StalePositions:
         self._is_known_member = False
         self._foreign_group: str | None = None
 
-    def needs_check(self, partition: PartitionApi, offset: int, *, has_epoch: bool, now_ms: int) -> bool:
-        """Return whether a fetch must go through `check` instead of reading records."""
+    def is_doubted(self, partition: PartitionApi, offset: int, *, has_epoch: bool, now_ms: int) -> bool:
+        """Return whether a fetch must go to the leader, and through `check` unless `is_clear` says otherwise."""
         if self._rewinds and (rewind := self._rewinds.get(key := _get_key(partition))) is not None:
             if offset == rewind.stale_offset:
                 return True
             del self._rewinds[key]
-        # A consumer validates the epoch of its last record, and the records of a view have none.
-        return _find_takeover(partition, now_ms) is not None and (not has_epoch or partition.topic.is_view)
+        takeover = _find_takeover(partition, now_ms)
+        return takeover is not None and (takeover.is_unread or not _validates_epochs(partition, has_epoch=has_epoch))
 
-    async def check(self, partition: PartitionApi, offset: int) -> FetchResult:
-        """Return a result without records. Raises OffsetOutOfRangeError for a position from another cluster.
+    def is_clear(self, partition: PartitionApi, offset: int) -> bool:
+        """Return whether a doubted fetch can be read at once, because the partition has no new record yet."""
+        takeover = partition.takeover
+        if takeover is None or partition.topic.is_view:
+            return False
+        return max(offset, partition.high_watermark) <= takeover.offset
+
+    async def check(
+        self,
+        partition: PartitionApi,
+        offset: int,
+        read: Callable[[], FetchResult | Awaitable[FetchResult]],
+        *,
+        has_epoch: bool,
+    ) -> FetchResult:
+        """Return only records from before the takeover. Raises OffsetOutOfRangeError for a position beyond it.
 
         Such a consumer first gets NotLeaderError, and time to renew its metadata. It may know this node by the id of
         a lost one, and would then fetch on one connection and reset its position on another.
         """
         key = _get_key(partition)
-        if key not in self._rewinds and (takeover := partition.takeover) is not None:
-            takeover_offset = await partition.find_takeover_offset(takeover)
-            partition.end_takeover_soon()
-            if offset in self._listed.get(key, ()):
-                self.note_listed(partition, offset)  # Later lookups must not displace it.
-            elif offset > takeover_offset:
-                self._rewinds[key] = _Rewind(offset, takeover_offset)
-                raise NotLeaderError
         if (rewind := self._rewinds.get(key)) is not None:
             await asyncio.sleep(METADATA_WAIT_S)
             raise OffsetOutOfRangeError(offset, partition.log_start, rewind.takeover_offset)
-        return FetchResult((), 0, partition.high_watermark, partition.last_stable_offset, partition.log_start)
+        takeover = partition.takeover
+        if takeover is None:
+            return _make_empty_result(partition)
+        takeover_offset = await partition.find_takeover_offset(takeover)
+        # A view may advance only while it is read, so its end is read too.
+        if offset < takeover_offset or offset == takeover_offset == partition.high_watermark:
+            found = read()
+            result = _cut_at(found if isinstance(found, FetchResult) else await found, takeover_offset)
+        else:
+            result = _make_empty_result(partition)
+        if not result.size_bytes and partition.high_watermark > takeover_offset:
+            partition.end_takeover_soon(is_final=not _validates_epochs(partition, has_epoch=has_epoch))
+        if offset in self._listed.get(key, ()):
+            self._listed[key].append(offset)  # Later lookups must not displace it.
+        elif offset > takeover_offset:
+            self._rewinds[key] = _Rewind(offset, takeover_offset)
+            raise NotLeaderError
+        return result
 
     def find_reset_offset(self, partition: PartitionApi) -> int | None:
         """Return the offset at which a consumer with a stale position continues, whatever it looks up."""
         rewind = self._rewinds.get(_get_key(partition))
         return None if rewind is None else max(rewind.takeover_offset, partition.log_start)
 
-    def note_listed(self, partition: PartitionApi, offset: int) -> None:
-        if partition.takeover is not None:
+    def note_listed(self, partition: PartitionApi, offset: int, *, is_latest: bool) -> None:
+        """Remember an offset of this cluster, unless it may be the automatic reset of a member of a lost group."""
+        takeover = partition.takeover
+        if takeover is not None and not (is_latest and takeover.is_unread):
             self._listed.setdefault(_get_key(partition), deque(maxlen=LISTED_OFFSETS_MAX)).append(offset)
 
     def note_known_member(self) -> None:
@@ -97,3 +127,25 @@ def _get_key(partition: PartitionApi) -> tuple[UUID, int]:
 def _find_takeover(partition: PartitionApi, now_ms: int) -> Takeover | None:
     takeover = partition.takeover
     return takeover if takeover is not None and now_ms - takeover.time_ms < TAKEOVER_MS_MAX else None
+
+
+def _validates_epochs(partition: PartitionApi, *, has_epoch: bool) -> bool:
+    """A consumer validates the epoch of its last record, and the records of a view have none."""
+    return has_epoch and not partition.topic.is_view
+
+
+def _make_empty_result(partition: PartitionApi) -> FetchResult:
+    return FetchResult((), 0, partition.high_watermark, partition.last_stable_offset, partition.log_start)
+
+
+def _cut_at(result: FetchResult, end_offset: int) -> FetchResult:
+    """Keep the batches that end before this offset."""
+    kept: list[memoryview] = []
+    for buffer in result.records:
+        for position, header in split_batches(buffer):
+            if header.last_offset >= end_offset:
+                if position:
+                    kept.append(buffer[:position])
+                return replace(result, records=kept, size_bytes=sum(map(len, kept)), is_truncated=False)
+        kept.append(buffer)
+    return result

@@ -604,8 +604,8 @@ class Partition:
         self._check_leading()
         return takeover.offset
 
-    def end_takeover_soon(self) -> None:
-        end_takeover_soon(self._shard, self._chain)
+    def end_takeover_soon(self, *, is_final: bool) -> None:
+        end_takeover_soon(self._shard, self._chain, is_final=is_final)
 
     def check_epoch(self, leader_epoch: int) -> None:
         if leader_epoch == -1:

@@ -95,7 +95,6 @@ class Chain:
         "inbound",
         "index",
         "is_dropped",
-        "is_ending_takeover",
         "leases",
         "local_start",
         "outbound",
@@ -104,6 +103,7 @@ class Chain:
         "rollbacks",
         "settled_end",
         "splits",
+        "takeover_waits",
         "transactions",
         "view_position",
         "watchers",
@@ -115,8 +115,8 @@ class Chain:
         self.forgotten = ForgottenSplits(splits[0].number, splits[0].first_offset)
         self.index = OffsetIndex() if index is None else index
         self.empty_batches_end = 0
-        # Leader only: see `takeover_timers`.
-        self.is_ending_takeover = False
+        # Leader only: the `is_final` of each wait that is running (`takeover_timers`).
+        self.takeover_waits: tuple[bool, ...] = ()
         # The erasures that readers must apply: the open ones, and those that this replica's files may have missed.
         self.erasures: tuple[Erasure, ...] = ()
         self._open_erasures: tuple[Erasure, ...] = ()

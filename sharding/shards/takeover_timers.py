@@ -1,4 +1,4 @@
-"""Ends a partition's takeover shortly after the first consumer without leader epochs has come for it."""
+"""Ends the wait of a partition's consumers after a takeover, shortly after the first one has come for new records."""
 
 import asyncio
 from typing import Final
@@ -12,15 +12,18 @@ TAKEOVER_WAIT_S: Final = 15.0
 """The consumers behind one address all reconnect within this time. librdkafka tries only every ten seconds."""
 
 
-def end_takeover_soon(shard: Shard, chain: Chain) -> None:
+def end_takeover_soon(shard: Shard, chain: Chain, *, is_final: bool) -> None:
     """Start the wait, unless it is running. If the command then fails, the next consumer starts it again."""
     split = chain.newest
-    if split.takeover is None or chain.is_ending_takeover:
+    if split.takeover is None or is_final in chain.takeover_waits:
         return
-    command = EndTakeover(split.topic_id, split.partition, split.takeover)
+    command = EndTakeover(split.topic_id, split.partition, split.takeover, is_final)
+
+    def forget_wait() -> None:
+        chain.takeover_waits = tuple(other for other in chain.takeover_waits if other != is_final)
 
     def on_done(commit: "asyncio.Future[object]") -> None:
-        chain.is_ending_takeover = False
+        forget_wait()
         if not commit.cancelled():
             commit.exception()
 
@@ -28,7 +31,7 @@ def end_takeover_soon(shard: Shard, chain: Chain) -> None:
         try:
             shard.submit(command).add_done_callback(on_done)
         except ShardingError:
-            chain.is_ending_takeover = False
+            forget_wait()
 
-    chain.is_ending_takeover = True
+    chain.takeover_waits += (is_final,)
     asyncio.get_running_loop().call_later(TAKEOVER_WAIT_S, submit)

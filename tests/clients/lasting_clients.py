@@ -1,9 +1,9 @@
 """Kafka clients that never stop: `python -m tests.clients.lasting_clients ADDRESS LIBRARY…`.
 
 Each library consumes `orders` with `assign` and with `subscribe`, writes to it idempotently, and writes pairs of
-records to `ledger` in transactions. A producer is replaced after an error. Each line of the output has an event
-(`read`, `acked`, `committed` or `error`), a client and a text. A value ends with the time at which it was sent.
-`java/LastingClients.java` does the same.
+records to `ledger` in transactions. Its consumer `latest` commits nothing, so to a copy it is a member of a lost group.
+A producer is replaced after an error. Each line of the output has an event (`read`, `acked`, `committed` or `error`), a
+client and a text. A value ends with the time at which it was sent. `java/LastingClients.java` does the same.
 """
 
 import asyncio
@@ -19,6 +19,7 @@ import kafka
 
 PARTITIONS = range(3)
 PAUSE_S = 0.3
+CONSUMER_ROLES = ("assign", "subscribe", "latest")
 
 
 def report(event, client, text):
@@ -30,9 +31,11 @@ def make_value(client):
 
 
 def consume_with_librdkafka(address, client):
+    commits = not client.endswith("latest")
     consumer = confluent_kafka.Consumer(
-        {"bootstrap.servers": address, "group.id": client, "auto.offset.reset": "earliest", "log_level": 0}
-        | {"reconnect.backoff.max.ms": 500, "auto.commit.interval.ms": 500}
+        {"bootstrap.servers": address, "group.id": client, "log_level": 0, "reconnect.backoff.max.ms": 500}
+        | {"auto.offset.reset": "earliest" if commits else "latest"}
+        | {"enable.auto.commit": commits, "auto.commit.interval.ms": 500}
     )
     if client.endswith("assign"):
         consumer.assign([confluent_kafka.TopicPartition("orders", index) for index in PARTITIONS])
@@ -73,10 +76,12 @@ def transact_with_librdkafka(address, client):
 
 
 def consume_with_kafka_python(address, client):
+    commits = not client.endswith("latest")
     consumer = kafka.KafkaConsumer(
         bootstrap_servers=address,
         group_id=client,
-        auto_offset_reset="earliest",
+        auto_offset_reset="earliest" if commits else "latest",
+        enable_auto_commit=commits,
         auto_commit_interval_ms=500,
         reconnect_backoff_max_ms=500,
     )
@@ -122,7 +127,12 @@ def transact_with_kafka_python(address, client):
 
 async def consume_with_aiokafka(address, client):
     """Its default is to reset to the latest offset, which would skip records."""
-    consumer = aiokafka.AIOKafkaConsumer(bootstrap_servers=address, group_id=client, auto_commit_interval_ms=500)
+    consumer = aiokafka.AIOKafkaConsumer(
+        bootstrap_servers=address,
+        group_id=client,
+        enable_auto_commit=not client.endswith("latest"),
+        auto_commit_interval_ms=500,
+    )
     async with consumer:
         if client.endswith("assign"):
             consumer.assign([aiokafka.TopicPartition("orders", index) for index in PARTITIONS])
@@ -175,7 +185,7 @@ def main(address, *libraries):
     logging.disable(logging.CRITICAL)
     for library in libraries:
         consume, produce, transact = LIBRARIES[library]
-        for role, work in {"assign": consume, "subscribe": consume, "idempotent": produce, "pairs": transact}.items():
+        for role, work in (dict.fromkeys(CONSUMER_ROLES, consume) | {"idempotent": produce, "pairs": transact}).items():
             threading.Thread(target=keep_running, args=(work, address, f"{library}-{role}")).start()
 
 

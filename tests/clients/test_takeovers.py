@@ -13,7 +13,7 @@ from tests.support.server_cluster import ProcessCluster
 from tests.support.tcp_relay import TcpRelay
 
 from .kafka_tools import TOOL_RUNNER, start_tool
-from .lasting_clients import LIBRARIES, PARTITIONS
+from .lasting_clients import CONSUMER_ROLES, LIBRARIES, PARTITIONS
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
@@ -47,10 +47,10 @@ class Clients:
 
         self.wait_until_empty(list_silent)
 
-    def wait_for_reads(self, values):
+    def wait_for_reads(self, values, roles=CONSUMER_ROLES):
         def count_unread():
             read = self.list_events("read")
-            consumers = [f"{library}-{role}" for library in self.libraries for role in ("assign", "subscribe")]
+            consumers = [f"{library}-{role}" for library in self.libraries for role in roles]
             return {client: len(unread) for client in consumers if (unread := {*values}.difference(read[client]))}
 
         self.wait_until_empty(count_unread)
@@ -153,8 +153,9 @@ def test_running_clients_lose_no_new_record_and_split_no_transaction(tmp_path, k
         address = ",".join(relay.address for relay in relays.values())
         clients = stack.enter_context(run_clients(tmp_path, address, libraries))
         clients.wait_for_writes(0)
-        # aiokafka begins at the latest offset.
-        wait_until(lambda: len(clients.list_events("read")) == 2 * len(libraries), deadline_s=DEADLINE_S, pause_s=0.5)
+        # Some consumers begin at the latest offset.
+        consumer_count = len(CONSUMER_ROLES) * len(libraries)
+        wait_until(lambda: len(clients.list_events("read")) == consumer_count, deadline_s=DEADLINE_S, pause_s=0.5)
 
         survivor = take_over(kind, old, new, clients, tmp_path)
         node = survivor.running[0]
@@ -180,4 +181,6 @@ def test_running_clients_lose_no_new_record_and_split_no_transaction(tmp_path, k
 
         # Until a transaction ends, it hides the later records of its partitions.
         clients.wait_until_empty(list_incomplete_pairs)
-        clients.wait_for_reads([*new_values, *(value for value in acked if get_ms(value) > moved_ms)])
+        # A switch loses no group, so a member without offsets follows its reset policy, as in any rebalance.
+        roles = ("assign", "subscribe") if kind == "switch" else CONSUMER_ROLES
+        clients.wait_for_reads([*new_values, *(value for value in acked if get_ms(value) > moved_ms)], roles)

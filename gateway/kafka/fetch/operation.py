@@ -191,7 +191,7 @@ class FetchOperation:
         context = self._context
         if context.client_id.startswith(OWN_CLIENT_PREFIX):
             return False
-        return context.connection.positions.needs_check(
+        return context.connection.positions.is_doubted(
             partition, cached.offset, has_epoch=cached.epoch >= 0, now_ms=self._node.now_ms()
         )
 
@@ -290,8 +290,7 @@ class FetchOperation:
             return
         self._skipped.pop(entry, None)
         limit = min(max(entry.cached.bytes_max, 0), available_bytes)
-        if entry.doubted is not None and self._is_doubted(entry.doubted, entry.cached):
-            self._read_later(entry, self._context.connection.positions.check(entry.doubted, offset), 0)
+        if entry.doubted is not None and self._try_check_position(entry, entry.doubted, limit):
             return
         try:
             result = partition.read(offset, limit, is_committed_only=self._is_committed_only)
@@ -308,6 +307,15 @@ class FetchOperation:
             self._read_remote(entry, result, limit)
         else:
             self._read_later(entry, result, limit)
+
+    def _try_check_position(self, entry: PartitionFetch, partition: PartitionApi, limit: int) -> bool:
+        """Start the read of a partition that has had a takeover, or return False if an ordinary read will do."""
+        positions, cached = self._context.connection.positions, entry.cached
+        if not self._is_doubted(partition, cached) or positions.is_clear(partition, cached.offset):
+            return False
+        read = partial(partition.read, cached.offset, limit, is_committed_only=self._is_committed_only)
+        self._read_later(entry, positions.check(partition, cached.offset, read, has_epoch=cached.epoch >= 0), limit)
+        return True
 
     def _read_later(self, entry: PartitionFetch, read: PendingRead, limit: int) -> None:
         """Finish a read in a task, because its data must first be built, loaded or found. No other read needs one."""

@@ -2,6 +2,8 @@
 
 from typing import TYPE_CHECKING, ClassVar
 
+from msgspec.structs import replace
+
 from ...api.partitions import Takeover
 from .command import CommandPosition, StructCommand
 
@@ -34,16 +36,21 @@ class TakeOver(StructCommand, frozen=True):
 
 
 class EndTakeover(StructCommand, frozen=True):
-    """Forgets a partition's takeover, unless a later one has replaced it."""
+    """Forgets a partition's takeover, unless a later one has replaced it.
+
+    Without `is_final`, it releases the new records only to the consumers that have leader epochs.
+    """
 
     TYPE: ClassVar[int] = 47
 
     topic_id: bytes
     partition: int
     takeover: Takeover
+    is_final: bool = True
 
     def execute(self, state: "ShardState", at: CommandPosition) -> None:
         chain = state.chains.get((self.topic_id, self.partition))
-        if chain is not None and chain.newest.takeover == self.takeover:
-            chain.newest.takeover = None
+        released = replace(self.takeover, is_unread=False)
+        if chain is not None and chain.newest.takeover in {self.takeover, released}:
+            chain.newest.takeover = None if self.is_final else released
             state.mark_changed(self.topic_id, self.partition)

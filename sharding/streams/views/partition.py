@@ -361,8 +361,8 @@ class ViewPartition:
             read = partial(split.opened.main.ledger_pages.read_after, number)
             return self._end_rank(await run_slow_work(read, limiter=self._get_limiter(self.log_start)), number)
 
-    def end_takeover_soon(self) -> None:
-        end_takeover_soon(self._shard, self._chain)
+    def end_takeover_soon(self, *, is_final: bool) -> None:
+        end_takeover_soon(self._shard, self._chain, is_final=is_final)
 
     def check_epoch(self, leader_epoch: int) -> None:
         if leader_epoch == -1:

@@ -23,6 +23,7 @@ public class LastingClients {
         address = arguments[0];
         keepRunning("java-assign", LastingClients::consume);
         keepRunning("java-subscribe", LastingClients::consume);
+        keepRunning("java-latest", LastingClients::consume);
         keepRunning("java-idempotent", LastingClients::produce);
         keepRunning("java-pairs", LastingClients::transact);
     }
@@ -45,8 +46,10 @@ public class LastingClients {
     }
 
     static void consume(String client) {
+        var commits = !client.endsWith("latest");
         Map<String, Object> settings = Map.of(
-                "bootstrap.servers", address, "group.id", client, "auto.offset.reset", "earliest", "auto.commit.interval.ms", 500);
+                "bootstrap.servers", address, "group.id", client, "auto.offset.reset", commits ? "earliest" : "latest",
+                "enable.auto.commit", commits, "auto.commit.interval.ms", 500);
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         if (client.endsWith("assign")) {
             consumer.assign(IntStream.range(0, 3).mapToObj(index -> new TopicPartition("orders", index)).toList());

@@ -13,11 +13,12 @@ from gateway.wire.messages.delete_records import DeleteRecordsPartition, DeleteR
 from sharding.api.groups import CommittedOffset
 from sharding.api.transactions import OffsetCommitSpec
 from sharding.backups import cuts, holds
-from sharding.errors import NotLeaderError
+from sharding.errors import NotLeaderError, ShardingError
 from sharding.transactions.markers import MarkerWriter
 from store.model.events import Record
 from tests.support.backup_nodes import BackupNodes, backup_nodes, deny_exact_cuts
 from tests.support.raw_kafka import RawClient
+from tests.support.standby_pair import standby_pair
 from tests.support.transactions import TransactionalProducer
 from timesplit.backups import inexact_cut
 from timesplit.backups.holds import TopicHold
@@ -344,6 +345,40 @@ async def test_a_backup_holds_back_deletions_and_compaction_until_it_ends_or_is_
             with monkeypatch.context() as patches:
                 patches.setattr(holds, bound, 0.1)
                 assert await delete_input(nodes, 4, 60_000) is ErrorCode.NONE
+
+
+async def test_a_user_holds_only_the_topics_that_it_may_read(tmp_path):
+    async with application(tmp_path) as (nodes, _):
+        allow = {"principal": "User:*", "operation": "all"}
+        acls = [allow | {"resource_type": "cluster"}, allow | {"resource_type": "topic", "name": "*"}]
+        body = {"hold_id": "h", "topic_ids": [str(nodes.node(1).topics.get(name).topic_id) for name in ("in", "out")]}
+        denial = allow | {"resource_type": "topic", "name": "in", "operation": "read", "permission": "deny"}
+        await nodes.http("POST", "/acls", {"acls": [*acls, denial]})
+        await nodes.http("POST", "/backup/holds", body)
+        assert await delete_input(nodes, 1, 30_000) is ErrorCode.NONE
+
+
+async def test_a_restore_adds_only_the_transactional_ids_that_its_user_may_write_and_says_so(tmp_path):
+    async with standby_pair(tmp_path) as pair:
+        await pair.a.http("POST", "/topics", {"name": "t"})
+        producers = [TransactionalProducer(pair.a.node(1), name) for name in ("allowed", "denied")]
+        for producer in producers:
+            await producer.init()
+            await producer.write(pair.a.node(1).topics.get("t"), 0, [Record(0, 1, None, b"{}")], pair.a.now_ms())
+            await producer.end(is_commit=True)
+        await pair.a.backup()
+
+        allow = {"principal": "User:*", "operation": "all"}
+        acls = [allow | {"resource_type": kind, "name": "*"} for kind in ("topic", "group")]
+        acls += [allow | {"resource_type": "cluster"}, allow | {"resource_type": "transactional_id", "name": "allowed"}]
+        await pair.b.http("POST", "/acls", {"acls": acls})
+        arguments = pair.b.client(), pair.a.backup_storage, [], None, lambda _: None
+        (warning,) = (await asyncio.to_thread(restore, *arguments)).warnings
+        assert "Write on 1 of the transactional ids" in warning
+        transactions = pair.b.node(1).transactions
+        await transactions.end("allowed", producers[0].identity, is_commit=True, bumps_epoch=False)
+        with pytest.raises(ShardingError):
+            await transactions.end("denied", producers[1].identity, is_commit=True, bumps_epoch=False)
 
 
 async def test_a_backup_without_an_exact_cut_is_inexact_only_with_transactions(tmp_path, monkeypatch):

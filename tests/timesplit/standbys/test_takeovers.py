@@ -1,16 +1,22 @@
 """A cluster that takes another's place rewinds its consumers, and lets its producers repeat only their last commit."""
 
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.errors import OffsetOutOfRangeError
 
 from gateway.kafka import stale_positions
+from gateway.wire.error_codes import ErrorCode
+from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from gateway.wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from gateway.wire.messages.metadata import MetadataRequest
 from sharding.errors import InvalidTransactionStateError, ProducerFencedError
 from sharding.shards import takeover_timers
 from sharding.shards.write_split import RECOVERY_EPOCH_STEP
+from store.records.batches import split_batches
+from tests.support.polling import until_true
 from tests.support.raw_kafka import RawClient
 from tests.support.standby_pair import standby_pair
 from tests.support.transactions import TransactionalProducer
@@ -63,7 +69,7 @@ async def read_first_offset(nodes, name, offset, **settings):
 
 @pytest.mark.parametrize("kind", ["promotion", "restore"])
 async def test_a_consumer_without_epochs_is_rewound_to_the_takeover_of_a_topic_or_view(tmp_path, kind):
-    names = ["rewound", "strict", "listed", "live", "sealed"]
+    names = ["rewound", "strict", "latest", "live", "sealed"]
     async with standby_pair(tmp_path) as pair:
         a, b = pair.a, pair.b
         for name in names:
@@ -81,12 +87,78 @@ async def test_a_consumer_without_epochs_is_rewound_to_the_takeover_of_a_topic_o
         assert [await read_first_offset(b, f"{name}.__time", 8) for name in ("live", "sealed")] == [2, 2]
         with pytest.raises(OffsetOutOfRangeError):
             await read_first_offset(b, "strict", 8, auto_offset_reset="none")
-        async with consume_from(b, "listed", None) as consumer:
-            await consumer.beginning_offsets(consumer.assignment())
-            await b.produce("listed", 0, make_rows(21))
-            assert (await consumer.getone()).offset == 13
+        # A member of a lost group begins at the latest offset.
+        assert await read_first_offset(b, "latest", None) == 3
         # Once the consumers have had their turn, a position may come from this cluster.
         assert await read_first_offset(b, "rewound", 8) == 8
+
+
+@pytest.fixture
+def begun_waits(monkeypatch):
+    """Record the waits that consumers begin. Calling an entry ends its wait."""
+    waits = []
+
+    def record(shard, chain, *, is_final):
+        waits.append(partial(takeover_timers.end_takeover_soon, shard, chain, is_final=is_final))
+
+    monkeypatch.setattr("sharding.shards.partition.end_takeover_soon", record)
+    return waits
+
+
+async def fetch_offsets(client, offset, epoch):
+    """Return the error code of a fetch from `t`, and the last offset of each batch."""
+    wanted = FetchPartition(0, current_leader_epoch=epoch, fetch_offset=offset, partition_max_bytes=1 << 20)
+    response = await client.call(
+        "fetch", 11, FetchRequest(max_bytes=1 << 20, topics=[FetchTopic("t", partitions=[wanted])])
+    )
+    found = response.responses[0].partitions[0]
+    return found.error_code, [header.last_offset for _, header in split_batches(found.records or b"")]
+
+
+async def list_latest(client):
+    request = ListOffsetsRequest(-1, topics=[ListOffsetsTopic("t", [ListOffsetsPartition(0, timestamp=-1)])])
+    return (await client.call("list_offsets", 4, request)).topics[0].partitions[0].offset
+
+
+async def test_only_new_records_wait_and_a_member_of_a_lost_group_begins_at_the_first_one(tmp_path, begun_waits):
+    async with standby_pair(tmp_path) as pair, AsyncExitStack() as stack:
+        await create(pair.a, "t")
+        await pair.a.produce("t", 0, make_rows(1, 2, 3))
+        await pair.check_equal()
+        await take_over(pair, "promotion")
+        node = pair.b.node(1)
+        partition = node.partitions.get(node.topics.get("t"), 0)
+        epoch = partition.leader_epoch
+
+        async def connect():
+            client = await RawClient.connect(split_address(pair.b.addresses[1][0]))
+            stack.push_async_callback(client.close)
+            return client
+
+        # Checking the copy before the clients move must not end their protection.
+        checker = await connect()
+        assert [await fetch_offsets(checker, offset, epoch) for offset in (0, 3)] == [(0, [2]), (0, [])]
+        await pair.b.produce("t", 0, make_rows(4, 5))
+        assert await fetch_offsets(checker, 0, epoch) == (0, [2])
+        assert not begun_waits
+        assert await fetch_offsets(checker, 3, epoch) == (0, [])
+
+        member = await connect()
+        assert await list_latest(member) == 5
+        codes = [(await fetch_offsets(member, 5, epoch))[0] for _ in range(2)]
+        assert codes == [ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.OFFSET_OUT_OF_RANGE]
+        assert [await list_latest(member), await list_latest(checker)] == [3, 5]
+
+        begun_waits[0]()
+        await until_true(lambda: not partition.takeover.is_unread)
+        assert await fetch_offsets(member, 3, epoch) == (0, [4])
+        assert await fetch_offsets(checker, 5, epoch) == (0, [])
+        # A consumer without epochs still has its turn, but may now begin at the latest offset.
+        stale, newcomer = await connect(), await connect()
+        assert await fetch_offsets(stale, 4, -1) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
+        assert await fetch_offsets(newcomer, await list_latest(newcomer), -1) == (0, [])
+        begun_waits[-1]()
+        await until_true(lambda: partition.takeover is None)
 
 
 async def test_no_position_is_doubted_after_a_switch_or_a_day_after_a_promotion(tmp_path, monkeypatch):
