@@ -49,12 +49,16 @@ class BootstrapRpcKind(IntEnum):
 
 
 class JoinRequest(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """A request to join a cluster. Peers reach the node at `peer_host` and `peer_port`; `host` labels its machine."""
+    """A request to join a cluster. Peers reach the node at `peer_host` and `peer_port`; `host` labels its machine.
+
+    With `needs_peers`, the node knows no other address, so a member of the cluster prefers stale ones to none.
+    """
 
     peer_host: str
     peer_port: int
     host: str
     rack: str = ""
+    needs_peers: bool = False
 
 
 class KnownNode(msgspec.Struct, frozen=True, array_like=True):

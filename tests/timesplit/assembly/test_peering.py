@@ -88,6 +88,30 @@ async def test_a_forgotten_member_is_accepted_before_the_catalog_is_loaded(
         await peering.close()
 
 
+async def test_members_that_have_forgotten_each_other_meet_through_a_node_without_the_catalog(tmp_path):
+    """After a power cut, the log of that node may be torn, so that the quorum needs the other two."""
+    with open_data_directory(str(tmp_path), NodeId(1), bootstraps_alone=False) as opened:
+        directory = save_cluster(opened, "ours", (opened.peer,))
+        links, clock = FakeTransport(), LoopClock()
+        bootstrapper = Bootstrapper(directory, {}, links, clock, logging.getLogger("cluster"))
+        peering = Peering(Settings(), links, Peers(links, 1, clock), bootstrapper, ONE, ONE)
+        await peering.start()
+
+        async def list_peers(node_id, cluster_id):
+            request = JoinRequest(peer_host=f"host-{node_id}", peer_port=9, host="h", needs_peers=True)
+            body = bytes((BootstrapRpcKind.JOIN,)) + msgspec.msgpack.encode(request)
+            sender = {"cluster_id": cluster_id, "node_id": NodeId(node_id), "disk_id": f"disk-{node_id}"}
+            handshake = Handshake(purpose=Purpose.REQUEST, nonce=bytes(NONCE_BYTES), **sender)
+            response = await bootstrapper.handle_request(handshake, memoryview(body))
+            return [node.host for node in msgspec.msgpack.decode(response, type=JoinResponse).nodes]
+
+        await list_peers(2, "ours")
+        assert await list_peers(3, "ours") == ["one", "host-2", "host-3"]
+        with pytest.raises(CallRefusedError):
+            await list_peers(4, "")
+        await peering.close()
+
+
 @pytest.mark.parametrize(("cluster_id", "is_trusted"), [("ours", True), ("theirs", False)])
 async def test_a_node_without_the_catalog_connects_to_a_peer_that_has_a_new_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster_id: str, *, is_trusted: bool
