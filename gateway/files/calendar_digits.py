@@ -20,8 +20,10 @@ _DAY_MS: Final = 86_400_000
 
 def parse_digits(numbers: NDArray[np.int64], width: int) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
     """Return the times in epoch milliseconds, and which of them are valid."""
-    date, clock = np.divmod(numbers, 10 ** (width - DAY_WIDTH))
-    clock = clock * 10 ** (_FULL_WIDTH - width)
+    # A power has no known type, and the type checker would then try every overload of each operation below.
+    day_size: int = 10 ** (width - DAY_WIDTH)
+    scale: int = 10 ** (_FULL_WIDTH - width)
+    date, clock = numbers // day_size, numbers % day_size * scale
     is_valid = (date >= _FIRST_DAY) & (date <= _LAST_DAY)
     date = np.where(is_valid, date, _FIRST_DAY)
     year, month, day = date // 10_000, date // 100 % 100, date % 100
