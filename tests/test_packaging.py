@@ -330,6 +330,7 @@ def copy_tests_for_the_wheel(clone: Path, target: Path) -> None:
         path.write_text(module_string.sub('"timesplit.', text))
 
 
+@pytest.mark.evidence
 @pytest.mark.clients
 def test_the_flows_pass_with_the_installed_package(clone: Path, home: Path, python: Path, tmp_path: Path) -> None:
     copy = tmp_path / "copy"

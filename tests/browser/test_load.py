@@ -61,7 +61,13 @@ def test_a_file_is_previewed_corrected_and_loaded(loading: Page, node: NodeProce
     ("name", "content", "answer", "first_day"),
     [
         ("air", "year,month,day,n\n2026,1,5,1\n2026,1,6,1\n", "use year,month,day as event time", "2026-01-05"),
-        ("months", "month,n\n2026-01,1\n2026-02,1\n", "read the time as %Y-%m", "2026-01-01"),
+        pytest.param(
+            "months",
+            "month,n\n2026-01,1\n2026-02,1\n",
+            "read the time as %Y-%m",
+            "2026-01-01",
+            marks=pytest.mark.evidence,
+        ),
         ("logs", "time,n\n17/06/09,1\n17/06/10,1\n", "the year comes first", "2017-06-09"),
     ],
 )

@@ -65,7 +65,7 @@ async def test_aiokafka_continues_in_its_next_transaction(node):
             await asyncio.to_thread(wait_until_forgotten, node, "aiokafka")
 
 
-@pytest.mark.system
+@pytest.mark.evidence
 def test_java_continues(node):
     assert run_program("IdleProducer.java", node.kafka, "java").split() == ["0", "1", "2"]
     check_records(node, "java", [b"v"] * 3)

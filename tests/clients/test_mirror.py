@@ -54,6 +54,7 @@ def check_copies(kafka, ours):
     assert ours.list_offsets(*TOPICS) == kafka.list_offsets(*TOPICS) != {}
 
 
+@pytest.mark.evidence
 @pytest.mark.timeout(400)
 def test_topics_of_apache_kafka_move_with_their_offsets_settings_and_groups(own_node, tmp_path):
     with ApacheKafka(properties={**EAGER_BROKER, "log.retention.hours": "1000"}, java_options=SMALL_JVM) as broker:

@@ -68,8 +68,8 @@ def test_a_client_logs_in_writes_and_reads(
     assert ("User:alice", f"login by {mechanism or 'certificate'}") in audited_logins(secure)
 
 
+@pytest.mark.evidence
 @pytest.mark.timeout(400)
-@pytest.mark.system
 def test_java_logs_in_writes_and_reads(secure: SecureNode, tmp_path: Path) -> None:
     topics = [f"java-{protocol}-{mechanism}" for protocol, mechanism in SECURITY_MODES]
     configs = [connection_config(secure, *one) for one in SECURITY_MODES]

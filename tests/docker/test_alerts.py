@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from tests.support.deployment import DOCKER
+from tests.support.tiers import sampled
 
 RULES = DOCKER / "alerts.yaml"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "timesplit" / "prometheus" / "usr" / "bin"
@@ -324,7 +325,7 @@ NODE_DOWN = {
 }
 
 
-@pytest.mark.parametrize("scenario", NODE_DOWN)
+@pytest.mark.parametrize("scenario", sampled(NODE_DOWN, quick_count=4))
 def test_node_down_fires_only_for_a_missing_node_under_any_job(promtool: str, tmp_path: Path, scenario: str) -> None:
     series, alerts = NODE_DOWN[scenario]
     annotations = read_group("TimesplitNodeDown")["rules"][0]["annotations"]

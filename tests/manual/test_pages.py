@@ -14,7 +14,7 @@ PAGES = [*sorted(ROOT.glob("*.md")), *DESIGN_PAGES, *sorted(DOCS.rglob("*.md"))]
 RUNNABLE_PAGES = [page for page in PAGES if "```console\n" in page.read_text() and page.stem != "migrate"]
 # These pages start several Faust workers or nodes. Other tests cover their behaviour in `make test`.
 SLOW_PAGES = [
-    *(DOCS / "cep" / f"{name}.md" for name in ("faust", "operators", "patterns", "windows")),
+    *(DOCS / "cep" / f"{name}.md" for name in ("backfill", "faust", "operators", "patterns", "windows")),
     DOCS / "guides" / "disaster-recovery.md",
     DOCS / "guides" / "edge-sync.md",
     DOCS / "operations" / "clustering.md",

@@ -19,7 +19,7 @@ ROOT = Path(__file__).parent.parent.parent
 SEEDS = range(20)
 STREAM_SEED = 5  # Only this seed has streams, because they are the most expensive part.
 # The options of these seeds cover joins, moves, upgrades, recreated topics, packs, transactions and streams.
-QUICK_SEEDS = {"seeded": (0, 1, 2, 4, STREAM_SEED), "trio": (1,)}
+QUICK_SEEDS = {"seeded": (0, 1, STREAM_SEED), "trio": (1,)}
 # These seeds draw the highest load, which would make them several times as expensive as the others.
 LIGHTER_LOADS = {
     4: {"producers": 1, "transactors": 1, "produce_s": 0.1},

@@ -97,7 +97,7 @@ async def test_the_expected_values_are_those_of_postgresql():
         await check_values(f"postgresql://postgres@127.0.0.1:{port}", is_postgresql=True)
 
 
-@pytest.mark.parametrize("dialect", ["duckdb", "postgresql"])
+@pytest.mark.parametrize("dialect", [pytest.param("duckdb", marks=pytest.mark.evidence), "postgresql"])
 async def test_parameters_keep_their_values(tmp_path, dialect):
     async with postgres_listener(tmp_path, settings=PostgresSettings(dialect=dialect)) as server:
         await check_values(server.uri(), is_postgresql=dialect == "postgresql")

@@ -15,13 +15,14 @@ from tests.gateway.wire.oracles import (
     kafka_python_decode,
     kio_bytes,
     kio_entities,
+    sample_layouts,
 )
 from tests.support.tiers import example_count
 
 EXAMPLES = settings(max_examples=example_count(8), deadline=None, suppress_health_check=list(HealthCheck))
 
 
-@pytest.mark.parametrize("layout", LAYOUTS, ids=str)
+@pytest.mark.parametrize("layout", sample_layouts(LAYOUTS), ids=str)
 @EXAMPLES
 @given(data=st.data())
 def test_bytes_and_values_equal_those_of_kio_and_kafka_python(layout: Layout, data: Any) -> None:

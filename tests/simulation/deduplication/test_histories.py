@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.support.tiers import sampled
+
 from ..mutants import search_for_bug
 from ..search import search_for_events
 from .mutants import QUIET, UNDONE_APPENDS
@@ -25,7 +27,7 @@ HISTORIES = {
 }
 
 
-@pytest.mark.parametrize("name", HISTORIES)
+@pytest.mark.parametrize("name", sampled(HISTORIES, quick_count=1))
 def test_every_acknowledged_record_is_stored_once(name):
     plan, expected = HISTORIES[name]
     search_for_events(simulate_deduplication, [*expected, "batches retried", "first copies reported"], **plan)

@@ -13,6 +13,7 @@ from tests.simulation.ledger import ROOT
 from tests.simulation.lifecycle.mutants import MINIMAL_PLAN
 from tests.simulation.lifecycle.story import simulate_lifecycle
 from tests.simulation.search import search_for_events
+from tests.support.tiers import sampled
 
 BUSY = MINIMAL_PLAN | {"operations": ("backup", "erase", "delete_records", "change_schema", "compact")}
 # The plan of a history, and what must have happened in it.
@@ -37,7 +38,7 @@ HISTORIES = {
 }
 
 
-@pytest.mark.parametrize("name", HISTORIES)
+@pytest.mark.parametrize("name", sampled(HISTORIES, quick_count=2))
 def test_a_history_is_clean_and_its_operations_take_effect(name):
     plan, expected = HISTORIES[name]
     search_for_events(simulate_lifecycle, expected, **plan)

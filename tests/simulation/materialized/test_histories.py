@@ -7,7 +7,7 @@ from tests.simulation.materialized.mutants import QUIET
 from tests.simulation.materialized.schedules import BackupDuringSteps, ErasureDuringStep, LongRevocation
 from tests.simulation.materialized.story import MaterializedScenario
 from tests.simulation.search import search_for_events
-from tests.support.tiers import get_size
+from tests.support.tiers import get_size, sampled
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -52,7 +52,7 @@ HISTORIES = {
 }
 
 
-@pytest.mark.parametrize("name", HISTORIES)
+@pytest.mark.parametrize("name", sampled(HISTORIES, quick_count=2))
 def test_a_history_is_clean_and_its_operations_take_effect(name):
     scenario, plan, expected = HISTORIES[name]
     search_for_events(scenario.simulate, [*expected, "rows checked"], **plan)

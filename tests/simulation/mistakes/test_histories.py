@@ -13,6 +13,7 @@ from tests.simulation.mistakes.restores import (
 )
 from tests.simulation.mistakes.story import MISTAKES, simulate_mistake
 from tests.simulation.search import search_for_events
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -55,7 +56,7 @@ HISTORIES = {
 }
 
 
-@pytest.mark.parametrize("name", HISTORIES)
+@pytest.mark.parametrize("name", sampled(HISTORIES, quick_count=2))
 def test_a_history_is_clean_and_its_operations_take_effect(name):
     scenario, plan, expected = HISTORIES[name]
     search_for_events(scenario.simulate, expected, **plan)

@@ -6,6 +6,7 @@ from tests.simulation.remote.bucket import FAULTS
 from tests.simulation.remote.plan import MINIMAL_PLAN
 from tests.simulation.remote.story import RemoteScenario
 from tests.simulation.search import search_for_events
+from tests.support.tiers import sampled
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -23,7 +24,7 @@ HISTORIES = {
 }
 
 
-@pytest.mark.parametrize("name", HISTORIES)
+@pytest.mark.parametrize("name", sampled(HISTORIES, quick_count=1))
 def test_a_history_is_clean_and_its_operations_take_effect(name):
     plan, expected = HISTORIES[name]
     search_for_events(RemoteScenario.simulate, expected, **MINIMAL_PLAN | plan)

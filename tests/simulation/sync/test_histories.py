@@ -10,6 +10,7 @@ from tests.simulation.ledger import ROOT
 from tests.simulation.search import search_for_events
 from tests.simulation.sync.plan import SHORT_HOLD_MS, EdgePlan, Plan
 from tests.simulation.sync.story import simulate_sync
+from tests.support.tiers import sampled
 
 # The plan of a history, and what must have happened in it.
 HISTORIES = {
@@ -43,7 +44,7 @@ HISTORIES = {
 }
 
 
-@pytest.mark.parametrize("name", HISTORIES)
+@pytest.mark.parametrize("name", sampled(HISTORIES, quick_count=2))
 def test_a_history_is_clean_and_its_operations_take_effect(name):
     plan, expected = HISTORIES[name]
     search_for_events(simulate_sync, expected, **plan.to_fields())

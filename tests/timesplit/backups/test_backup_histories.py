@@ -245,7 +245,12 @@ async def check_history(folder: Path, kind: str, seed: int, node_count: int, pat
 
 
 @pytest.mark.parametrize(
-    ("kind", "seed"), [("stream", 1), pytest.param("plain", 16, marks=pytest.mark.evidence), ("compacted", 0)]
+    ("kind", "seed"),
+    [
+        ("stream", 1),
+        pytest.param("plain", 16, marks=pytest.mark.evidence),
+        pytest.param("compacted", 0, marks=pytest.mark.evidence),
+    ],
 )
 async def test_a_restore_equals_its_source(
     tmp_path: Path, kind: str, seed: int, monkeypatch: pytest.MonkeyPatch

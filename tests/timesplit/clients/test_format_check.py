@@ -109,7 +109,11 @@ def test_a_connection_to_a_starting_node_is_checked_before_its_first_request():
 
 @pytest.mark.system
 @pytest.mark.parametrize(
-    ("commit", "data_format"), [(FORMAT_10_RELEASE, 10), pytest.param(FIRST_RELEASE, 2, marks=pytest.mark.evidence)]
+    ("commit", "data_format"),
+    [
+        pytest.param(FORMAT_10_RELEASE, 10, marks=pytest.mark.evidence),
+        pytest.param(FIRST_RELEASE, 2, marks=pytest.mark.evidence),
+    ],
 )
 def test_commands_and_connections_name_the_format_of_a_real_old_node(tmp_path, commit, data_format):
     node = NodeProcess(tmp_path / "data")

@@ -65,7 +65,7 @@ def test_duckdb_casts_of_nested_lists_keep_their_meaning(node):
     assert connection.execute("SELECT ([[1, 2]]::text[])[1]").fetchall() == [("[1, 2]",)]
 
 
-@pytest.mark.parametrize("name", ["psycopg", "asyncpg"])
+@pytest.mark.parametrize("name", ["psycopg", pytest.param("asyncpg", marks=pytest.mark.evidence)])
 def test_drivers_decode_arrays_of_several_dimensions(node, name):
     """asyncpg reads the binary format."""
     text = "SELECT ARRAY[[id, n], [NULL, 4]], ARRAY[[1, 2]]::text[], ARRAY[ARRAY[]::int[]] FROM t WHERE id = $1"

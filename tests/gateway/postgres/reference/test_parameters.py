@@ -21,8 +21,8 @@ REJECTED_SHARES_MAX = {"psycopg": 0.05, "asyncpg": 0.25, "http": 0.05}
 CLIENTS = [
     ("psycopg", "postgresql"),
     ("asyncpg", "postgresql"),
-    ("psycopg", "duckdb"),
-    ("asyncpg", "duckdb"),
+    pytest.param("psycopg", "duckdb", marks=pytest.mark.evidence),
+    pytest.param("asyncpg", "duckdb", marks=pytest.mark.evidence),
     ("http", "duckdb"),
 ]
 IN_DUCKDB = (

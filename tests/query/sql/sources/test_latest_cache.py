@@ -22,6 +22,7 @@ from tests.sharding.streams.test_schema_lookup import TRADE, FakeRegistry, creat
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import avro
+from tests.support.tiers import sampled
 from tests.support.time_node import time_node
 from tests.support.transactions import TransactionalProducer
 
@@ -77,7 +78,7 @@ async def compare_with_topic(sql, rng):
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(one, marks=pytest.mark.evidence) for one in range(1, 6))])
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", sampled(KINDS, quick_count=2))
 async def test_the_table_follows_the_topic_through_every_change(tmp_path, kind, seed):
     rng, clock = random.Random(seed), FakeClock(START_MS + 86_400_000)
     async with time_node(tmp_path, clock, is_merged_in_process=True) as node, run_sql_service(node, tmp_path) as sql:

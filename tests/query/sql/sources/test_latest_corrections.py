@@ -99,7 +99,10 @@ def make_rows(rng, first_ms, end_ms, count):
 
 
 @pytest.mark.parametrize("seed", sampled(range(2), quick_count=1))
-@pytest.mark.parametrize(("kind", "is_cached"), [("stream", True), ("plain", True), ("stream", False)])
+@pytest.mark.parametrize(
+    ("kind", "is_cached"),
+    [("stream", True), ("plain", True), pytest.param("stream", False, marks=pytest.mark.evidence)],
+)
 async def test_rows_and_warnings_equal_a_model_while_deletions_are_open_after_them_and_after_a_restart(
     tmp_path, monkeypatch, kind, is_cached, seed
 ):

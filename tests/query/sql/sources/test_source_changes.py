@@ -168,7 +168,9 @@ CHANGED_BY_DELETIONS = (
 )
 
 
-@pytest.mark.parametrize(("form", "kind"), [("json", "stream"), ("avro", "plain")])
+@pytest.mark.parametrize(
+    ("form", "kind"), [("json", "stream"), pytest.param("avro", "plain", marks=pytest.mark.evidence)]
+)
 async def test_a_deletion_without_a_tombstone_affects_only_the_results_that_it_changes(tmp_path, form, kind):
     async with capture_tables(tmp_path, [(form, kind)] * 2) as (kept, removed):
         for capture in (kept, removed):

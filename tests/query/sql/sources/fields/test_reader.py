@@ -27,6 +27,7 @@ from tests.support import partitions
 from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.services import pause_service
+from tests.support.tiers import sampled
 
 SCHEMA = Schema.of({"n": "long"})
 IN_RANGE = f"epoch_ms(_ts) >= {START_MS + 130} AND epoch_ms(_ts) < {START_MS + 470}"
@@ -86,7 +87,9 @@ async def check(topics: Topics, rows: list[dict], plain: duckdb.DuckDBPyConnecti
     return warnings
 
 
-@pytest.mark.parametrize("schema", [None, SCHEMA, SCHEMA.indexed_by(["n"])], ids=["plain", "stream", "indexed"])
+@pytest.mark.parametrize(
+    "schema", sampled([None, SCHEMA, SCHEMA.indexed_by(["n"])], quick_count=2), ids=["plain", "stream", "indexed"]
+)
 async def test_cached_fields_give_duckdbs_results_and_exact_counts(tmp_path, monkeypatch, work, schema):
     rows, plain, codecs = [], duckdb.connect(), cycle(Compression)
     monkeypatch.setattr(partitions, "encode_batch", lambda *a, **k: encode_batch(*a, **k, compression=next(codecs)))
