@@ -100,10 +100,8 @@ class StalePositions:
         rewind = self._rewinds.get(_get_key(partition))
         return None if rewind is None else max(rewind.takeover_offset, partition.log_start)
 
-    def note_listed(self, partition: PartitionApi, offset: int, *, is_latest: bool) -> None:
-        """Remember an offset of this cluster, unless it may be the automatic reset of a member of a lost group."""
-        takeover = partition.takeover
-        if takeover is not None and not (is_latest and takeover.is_unread):
+    def note_listed(self, partition: PartitionApi, offset: int) -> None:
+        if partition.takeover is not None:
             self._listed.setdefault(_get_key(partition), deque(maxlen=LISTED_OFFSETS_MAX)).append(offset)
 
     def note_known_member(self) -> None:

@@ -80,7 +80,9 @@ async def _find_offset(
     if (reset_offset := positions.find_reset_offset(partition)) is not None:
         return OffsetAndTimestamp(reset_offset, -1, partition.leader_epoch)
     found = await _look_up(partition, timestamp, is_committed_only=is_committed_only)
-    positions.note_listed(partition, found.offset, is_latest=timestamp == LATEST)
+    # A lookup of the latest offset may be the automatic reset of a member whose group was lost in a takeover.
+    if timestamp != LATEST:
+        positions.note_listed(partition, found.offset)
     return found
 
 

@@ -8,6 +8,7 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.errors import OffsetOutOfRangeError
 
 from gateway.kafka import stale_positions
+from gateway.kafka.apis.list_offsets import LATEST
 from gateway.wire.error_codes import ErrorCode
 from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from gateway.wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -115,8 +116,8 @@ async def fetch_offsets(client, offset, epoch):
     return found.error_code, [header.last_offset for _, header in split_batches(found.records or b"")]
 
 
-async def list_latest(client):
-    request = ListOffsetsRequest(-1, topics=[ListOffsetsTopic("t", [ListOffsetsPartition(0, timestamp=-1)])])
+async def list_offset(client, timestamp=LATEST):
+    request = ListOffsetsRequest(-1, topics=[ListOffsetsTopic("t", [ListOffsetsPartition(0, timestamp=timestamp)])])
     return (await client.call("list_offsets", 4, request)).topics[0].partitions[0].offset
 
 
@@ -144,19 +145,22 @@ async def test_only_new_records_wait_and_a_member_of_a_lost_group_begins_at_the_
         assert await fetch_offsets(checker, 3, epoch) == (0, [])
 
         member = await connect()
-        assert await list_latest(member) == 5
+        assert await list_offset(member) == 5
         codes = [(await fetch_offsets(member, 5, epoch))[0] for _ in range(2)]
         assert codes == [ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.OFFSET_OUT_OF_RANGE]
-        assert [await list_latest(member), await list_latest(checker)] == [3, 5]
+        assert [await list_offset(member), await list_offset(checker)] == [3, 5]
 
         begun_waits[0]()
         await until_true(lambda: not partition.takeover.is_unread)
         assert await fetch_offsets(member, 3, epoch) == (0, [4])
         assert await fetch_offsets(checker, 5, epoch) == (0, [])
-        # A consumer without epochs still has its turn, but may now begin at the latest offset.
-        stale, newcomer = await connect(), await connect()
-        assert await fetch_offsets(stale, 4, -1) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
-        assert await fetch_offsets(newcomer, await list_latest(newcomer), -1) == (0, [])
+        # Consumers without epochs still have their turn. An offset that one looks up by time is not doubted.
+        await pair.b.produce("t", 0, make_rows(6))
+        stale, late_member, seeker = await connect(), await connect(), await connect()
+        for client, offset in (stale, 4), (late_member, await list_offset(late_member)):
+            assert await fetch_offsets(client, offset, -1) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
+        assert await list_offset(seeker, START_MS + 6) == 5
+        assert await fetch_offsets(seeker, 5, -1) == (0, [])
         begun_waits[-1]()
         await until_true(lambda: partition.takeover is None)
 
