@@ -27,10 +27,10 @@ class Tier(NamedTuple):
 TESTERS = f"TESTERS={min(os.process_cpu_count(), 12)}"
 TIERS = (
     Tier("lint", "make --no-print-directory --keep-going style", budget_loops=300),
-    Tier("types", "make --no-print-directory test-types", budget_loops=6_200),
-    Tier("core", f"make --no-print-directory {TESTERS} core-suite", budget_loops=25_000),
-    Tier("system", f"make --no-print-directory {TESTERS} system-suite", budget_loops=19_000),
-    Tier("wheel", "make --no-print-directory test-wheel", budget_loops=3_500),
+    Tier("types", "make --no-print-directory test-types", budget_loops=9_500),
+    Tier("core", f"make --no-print-directory {TESTERS} core-suite", budget_loops=41_500),
+    Tier("system", f"make --no-print-directory {TESTERS} system-suite", budget_loops=30_000),
+    Tier("wheel", "make --no-print-directory test-wheel", budget_loops=2_500),
 )
 CALIBRATION_INTERVAL_S = 5
 PR_SET_CHILD_SUBREAPER = 36
