@@ -28,9 +28,9 @@ TESTERS = f"TESTERS={min(os.process_cpu_count(), 12)}"
 TIERS = (
     Tier("lint", "make --no-print-directory --keep-going style", budget_loops=300),
     Tier("types", "make --no-print-directory test-types", budget_loops=9_500),
-    Tier("core", f"make --no-print-directory {TESTERS} core-suite", budget_loops=41_500),
-    Tier("system", f"make --no-print-directory {TESTERS} system-suite", budget_loops=30_000),
-    Tier("wheel", "make --no-print-directory test-wheel", budget_loops=2_500),
+    Tier("core", f"make --no-print-directory {TESTERS} core-suite", budget_loops=40_700),
+    Tier("system", f"make --no-print-directory {TESTERS} system-suite", budget_loops=30_800),
+    Tier("wheel", "make --no-print-directory test-wheel", budget_loops=2_900),
 )
 CALIBRATION_INTERVAL_S = 5
 PR_SET_CHILD_SUBREAPER = 36

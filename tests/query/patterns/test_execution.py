@@ -82,7 +82,7 @@ def run_query(query: CepQuery, plan: QueryPlan, reading: ScanPlan) -> list[dict]
     return sorted(rows, key=itemgetter("_id")) if isinstance(query.asked, RecognizeSpec) else rows
 
 
-@pytest.mark.parametrize("seed_count", sampled([2, 20], quick_count=1))
+@pytest.mark.parametrize("seed_count", sampled([6, 20], quick_count=1))
 def test_pruning_skips_irrelevant_events_without_changing_results(
     world: World,  # noqa: F811 - the fixture
     monkeypatch: pytest.MonkeyPatch,

@@ -153,7 +153,7 @@ def disable_analysis(monkeypatch):
     monkeypatch.setattr(analysis, "analyze_statement", read)
 
 
-@pytest.mark.parametrize("count", [80, pytest.param(10_000, marks=[pytest.mark.evidence, pytest.mark.timeout(3600)])])
+@pytest.mark.parametrize("count", [200, pytest.param(10_000, marks=[pytest.mark.evidence, pytest.mark.timeout(3600)])])
 async def test_generated_statements_reveal_nothing_forbidden(tmp_path, count):
     counts = Counter()
     async with run_setup(tmp_path) as setup:

@@ -330,7 +330,7 @@ def find_difference(found: pa.Table, expected: pa.Table, ordered_by) -> str | No
 @pytest.mark.parametrize(
     ("seed", "event_count", "shape_count"),
     [
-        (1, 300, 3),
+        (1, 300, 6),
         pytest.param(2, 600, 50, marks=pytest.mark.evidence),
         pytest.param(3, 18_000, 8, marks=pytest.mark.evidence),
     ],
