@@ -1,7 +1,7 @@
 """Rewinds the consumers that have outlived another cluster, so that they skip no new record.
 
 After a takeover, new records get the offsets of the lost ones. A partition withholds them for some seconds from the
-first consumer that comes for them. Nobody has read them yet, so a position beyond the takeover is either from the other
+first fetch that would get one. They are still unread, so a position beyond the takeover is either from the other
 cluster, or the latest offset of a member whose group was lost. It gets OFFSET_OUT_OF_RANGE, and the reset that follows
 gets the takeover's offset. Consumers without leader epochs have a wait of their own, if they come later.
 

@@ -13,7 +13,7 @@ from tests.support.server_cluster import ProcessCluster
 from tests.support.tcp_relay import TcpRelay
 
 from .kafka_tools import TOOL_RUNNER, start_tool
-from .lasting_clients import CONSUMER_ROLES, LIBRARIES, PARTITIONS
+from .running_clients import CONSUMER_ROLES, LIBRARIES, PARTITIONS
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
@@ -23,7 +23,7 @@ LOST_COUNT = 20
 
 
 class Clients:
-    """Reads the output of `lasting_clients`."""
+    """Reads the output of `running_clients`."""
 
     def __init__(self, libraries, outputs):
         self.libraries = libraries
@@ -66,11 +66,11 @@ class Clients:
 @contextmanager
 def run_clients(folder, address, libraries):
     outputs = [folder / "python.out", folder / "java.out"]
-    command = [sys.executable, "-m", "tests.clients.lasting_clients", address, *({*libraries} - {"java"})]
+    command = [sys.executable, "-m", "tests.clients.running_clients", address, *({*libraries} - {"java"})]
     with ExitStack() as stack:
         processes = [subprocess.Popen(command, stdout=stack.enter_context(outputs[0].open("wb")))]
         if "java" in libraries:
-            processes.append(start_tool(str(TOOL_RUNNER.with_name("LastingClients.java")), address, output=outputs[1]))
+            processes.append(start_tool(str(TOOL_RUNNER.with_name("RunningClients.java")), address, output=outputs[1]))
         for process in processes:
             stack.enter_context(process)
             stack.callback(process.kill)

@@ -1,9 +1,9 @@
-"""Kafka clients that never stop: `python -m tests.clients.lasting_clients ADDRESS LIBRARY…`.
+"""Kafka clients that never stop: `python -m tests.clients.running_clients ADDRESS LIBRARY…`.
 
 Each library consumes `orders` with `assign` and with `subscribe`, writes to it idempotently, and writes pairs of
 records to `ledger` in transactions. Its consumer `latest` commits nothing, so to a copy it is a member of a lost group.
 A producer is replaced after an error. Each line of the output has an event (`read`, `acked`, `committed` or `error`), a
-client and a text. A value ends with the time at which it was sent. `java/LastingClients.java` does the same.
+client and a text. A value ends with the time at which it was sent. `java/RunningClients.java` does the same.
 """
 
 import asyncio

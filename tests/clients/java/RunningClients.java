@@ -10,8 +10,8 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** The clients of tests/clients/lasting_clients.py, in Java. */
-public class LastingClients {
+/** The clients of tests/clients/running_clients.py, in Java. */
+public class RunningClients {
     static final int PAUSE_MS = 300;
     static String address;
 
@@ -21,11 +21,11 @@ public class LastingClients {
 
     public static void main(String[] arguments) {
         address = arguments[0];
-        keepRunning("java-assign", LastingClients::consume);
-        keepRunning("java-subscribe", LastingClients::consume);
-        keepRunning("java-latest", LastingClients::consume);
-        keepRunning("java-idempotent", LastingClients::produce);
-        keepRunning("java-pairs", LastingClients::transact);
+        keepRunning("java-assign", RunningClients::consume);
+        keepRunning("java-subscribe", RunningClients::consume);
+        keepRunning("java-latest", RunningClients::consume);
+        keepRunning("java-idempotent", RunningClients::produce);
+        keepRunning("java-pairs", RunningClients::transact);
     }
 
     static void keepRunning(String client, Work work) {
