@@ -1,6 +1,6 @@
 """Decides which warnings fail a query whose client has chosen neither `strict=true` nor `strict=false`.
 
-The decision needs only a warning's fields, so the node that serves the client makes it, also for the warnings of others.
+The decision needs only a warning's fields, so the node that serves the client also makes it for other nodes' warnings.
 """
 
 from typing import Final
