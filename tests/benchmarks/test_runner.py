@@ -98,6 +98,7 @@ TINY = [
     "transactions --rf 1 --runs 1 --seconds 0.2",
     "uncached_doubles --kinds prices --events 40000 --rounds 1",
     "uncached_filters --events 40000 --runs 2",
+    "value_checks --events 5000 --repeats 10 --rounds 1",
     "uncached_history --events 40000 --rounds 2",
     "worker_queries --workers 2 --events 20000 --turns 1 --repeats 1 --idle-seconds 0.1",
     "workers --rounds 1 --seconds 1",
