@@ -2,6 +2,8 @@
 
 from oscompat.pinned_paths import RealPathError
 
+_OVERRIDE_PREFIX = "\nTo get the result anyway, "
+
 
 class StoreError(RealPathError):
     """Base class of all errors of the event store."""
@@ -112,7 +114,7 @@ class InvalidQueryError(StoreError):
 
 
 class UnreliableResultError(InvalidQueryError):
-    """In strict mode, a result may be wrong or incomplete. The message has the warning and its remedy.
+    """A result may be wrong or incomplete. The message has the cause and its remedy.
 
     `code` is the code of that warning, or None if some partitions or splits were unavailable.
     """
@@ -122,6 +124,18 @@ class UnreliableResultError(InvalidQueryError):
         self.code = code
         self.topic = topic
         self.command = command
+
+
+def add_override(message: str, override: str) -> str:
+    """End the message of an UnreliableResultError with the way to get the result anyway, in place of any other way.
+
+    That has a line of its own, because the message may end with a command that the user will copy.
+    """
+    return f"{remove_override(message)}{_OVERRIDE_PREFIX}{override}."
+
+
+def remove_override(message: str) -> str:
+    return message.partition(_OVERRIDE_PREFIX)[0]
 
 
 class QueryTooLargeError(StoreError):

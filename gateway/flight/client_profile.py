@@ -7,14 +7,16 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 
-from ..strict_mode import parse_strict
+from ..strict_mode import ResultPolicy, parse_strict
 
 PARAMETER_TYPES_HEADER: Final = "parameter-types"
+OVERRIDE: Final = "send the header strict: false, which in JDBC is the URL parameter strict=false"
 ADBC_AGENT: Final = "ADBC Flight SQL Driver"
 JAVA_AGENT: Final = "grpc-java"
 JDBC_AGENT: Final = "JDBC Flight SQL Driver"
 ARROW_JAVA_18_3_AGENT: Final = "grpc-java-netty/1.71.0"
 """The whole user agent of the JDBC driver 18.3.0. Earlier drivers have another gRPC, and later ones add their name."""
+_DEFAULT_POLICY: Final = ResultPolicy(None, OVERRIDE)
 
 
 class ParameterTyping(StrEnum):
@@ -30,7 +32,7 @@ class ParameterTyping(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ClientProfile:
-    """How types are declared to a client, and whether it is in strict mode.
+    """How types are declared to a client, and which results it accepts.
 
     `hides_time_zones`: timestamps are announced without a time zone, although the data has one. The JDBC driver 18.3.0
     cannot call `getObject` on a column that is announced with one (apache/arrow-java#839), and DBeaver reads every
@@ -46,12 +48,12 @@ class ClientProfile:
     parameter_typing: ParameterTyping = ParameterTyping.INFERRED
     hides_time_zones: bool = False
     starts_early: bool = False
-    is_strict: bool = False
+    policy: ResultPolicy = _DEFAULT_POLICY
     binds_described_types: bool = False
 
 
 def read_client_profile(
-    headers: Mapping[str, str], default: ParameterTyping = ParameterTyping.INFERRED, *, is_strict: bool = False
+    headers: Mapping[str, str], default: ParameterTyping = ParameterTyping.INFERRED, *, strict: bool | None = None
 ) -> ClientProfile:
     """Return the profile of the client that sent these headers. Raises InvalidQueryError."""
     value = headers.get(PARAMETER_TYPES_HEADER, default)
@@ -61,11 +63,11 @@ def read_client_profile(
         raise InvalidQueryError(
             f"The {PARAMETER_TYPES_HEADER} header is {value[:200]!r}. Set it to 'typed', 'inferred' or 'text'."
         ) from error
-    agent, is_strict = headers.get("user-agent", ""), parse_strict(headers.get("strict"), default=is_strict)
+    agent = headers.get("user-agent", "")
     return ClientProfile(
         parameter_typing=parameter_typing,
         hides_time_zones=agent == ARROW_JAVA_18_3_AGENT,
         starts_early=agent.startswith(ADBC_AGENT),
-        is_strict=is_strict,
+        policy=ResultPolicy(parse_strict(headers.get("strict"), default=strict), OVERRIDE),
         binds_described_types=agent.startswith((JAVA_AGENT, JDBC_AGENT)),
     )

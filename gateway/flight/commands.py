@@ -28,7 +28,6 @@ from sharding.api.node import NodeApi
 from store.inspection.topic_warnings import TopicWarning, warnings_metadata
 
 from ..exact_numbers import keep_doubles, query_exactly, restore_fractions
-from ..strict_mode import make_strict
 from .bindings import decode_parameters, make_parameter_schema, validate_values
 from .catalog import run_metadata_command
 from .client_profile import ClientProfile, ParameterTyping
@@ -83,7 +82,7 @@ class FlightSql:
             return FlightResult(table.schema, _iter_batches(table))
         text, values = _parse_statement(request)
         result = await self._query(text, values, requester, client)
-        result = await make_strict(result) if client.is_strict else result
+        result = await client.policy.guard(result)
         schema = to_flight_schema(result.schema)
         metadata = warnings_metadata(result.meta.warnings)
         if missing := result.meta.freshness.missing_schemas:

@@ -245,7 +245,7 @@ class FlightService:
 
     def _read_client(self, context: Context) -> ClientProfile:
         settings = self._settings
-        return read_client_profile(_read_headers(context), settings.parameter_typing, is_strict=settings.is_strict)
+        return read_client_profile(_read_headers(context), settings.parameter_typing, strict=settings.strict)
 
     @asynccontextmanager
     async def _stall_timeout(self, action: str) -> AsyncGenerator[None]:

@@ -28,4 +28,4 @@ class FlightSettings:
     stall_s: float = 60.0
     close_s: float = 3.0
     parameter_typing: ParameterTyping = ParameterTyping.INFERRED
-    is_strict: bool = False
+    strict: bool | None = None

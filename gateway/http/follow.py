@@ -21,16 +21,14 @@ from sharding.api.consistency import Consistency
 from sharding.errors import NotLeaderError, SchemaUnavailableError, TimedOutError
 from store.model.queries import AggregateQuery, EventsQuery
 
-from ..strict_mode import check_metadata
 from .admission import Admission
 from .content_negotiation import find_preferred_type
 from .follow_feeds import ChangedWindowFeed, EventFeed, FeedPage, FinalWindowFeed, FollowCursor, FollowFeed
 from .metrics import HttpMetrics
-from .non_finite import check_finite
 from .problems import HttpError
 from .python_rows import RowStyle
 from .request_access import get_request_access
-from .result_formats import Encoder, encode_text, result_headers, wants_strict
+from .result_formats import Encoder, encode_text, read_policy, result_headers
 from .settings import HttpSettings
 from .streaming_response import ResponseResources, StreamedResponse, head_response
 
@@ -168,10 +166,7 @@ class FollowResponder:
             page = await feed.next()
         finally:
             ticket.close()
-        if wants_strict(request, self._settings):
-            check_metadata(page.meta)
-            for batch in page.batches:
-                check_finite(batch)
+        read_policy(request, self._settings).check_metadata(page.meta)
         return page
 
     async def _encode_page(self, page: FeedPage, *, is_event_stream: bool) -> bytes:

@@ -22,7 +22,7 @@ from sharding.api.streams import ResultMetadata
 from store.inspection.fix_commands import topics_command
 from store.inspection.topic_warnings import METADATA_KEY, TopicWarning
 
-from ..strict_mode import parse_strict
+from ..strict_mode import ResultPolicy, parse_strict
 from .content_negotiation import find_preferred_type
 from .problems import HttpError
 from .python_rows import RowStyle, format_csv
@@ -39,6 +39,7 @@ COPIED_BYTES_MAX = 4 << 20
 # Proxies commonly allow 4 KiB for all headers of a response.
 WARNINGS_HEADER_BYTES_MAX = 3_000
 FORMULAS = ("keep", "escape")
+OVERRIDE = "add strict=false to the URL"
 
 
 class ResultFormat(StrEnum):
@@ -75,11 +76,11 @@ def wants_escaped_formulas(request: Request) -> bool:
     return request.query_params.get("formulas") == "escape"
 
 
-def wants_strict(request: Request, settings: HttpSettings) -> bool:
+def read_policy(request: Request, settings: HttpSettings) -> ResultPolicy:
     """Read `strict=`, or else `X-Strict`, or else the node's setting."""
     parameters = request.query_params
     text = parameters["strict"] if "strict" in parameters else _find_header(request, b"x-strict")
-    return parse_strict(text, default=settings.is_strict)
+    return ResultPolicy(parse_strict(text, default=settings.strict), OVERRIDE)
 
 
 def _find_header(request: Request, name: bytes) -> str | None:
@@ -152,6 +153,7 @@ class Rows(msgspec.Struct, frozen=True, kw_only=True):
     `cursor` returns the position after the last row that `batches` has yielded, or None if there are no more rows.
     With `is_usually_small`, the response waits for further small batches, so that it may be sent in one piece.
     `list_late_warnings` returns the warnings about the later batches that `batches` has yielded.
+    `policy` is applied to `meta` before the response begins.
     """
 
     schema: "pa.Schema"
@@ -161,7 +163,7 @@ class Rows(msgspec.Struct, frozen=True, kw_only=True):
     limit_count: int | None = None
     is_usually_small: bool = False
     list_late_warnings: Callable[[], Sequence[TopicWarning]] = tuple
-    is_strict: bool = False
+    policy: ResultPolicy | None = None
 
 
 class Encoder(Protocol):

@@ -35,4 +35,4 @@ class HttpSettings:
     proxies: str = ""
     is_local_only: bool = False
     is_exposed: bool = False
-    is_strict: bool = False
+    strict: bool | None = None

@@ -30,10 +30,8 @@ from oscompat.pinned_paths import get_logger
 from raft.tasks import start_task
 from store.inspection.topic_warnings import TopicWarning, omit_reported
 
-from ..strict_mode import check_metadata, check_warnings
 from .admission import AdmissionTicket
 from .metrics import HttpMetrics
-from .non_finite import NonFiniteCounter
 from .problem_responses import find_error_response
 from .python_rows import RowStyle
 from .request_access import get_request_access
@@ -108,10 +106,10 @@ async def start_response(
         # One small batch is the usual result of a dashboard's query. It needs no generators.
         is_one_piece = is_small and form is ResultFormat.JSON and len(read) == 1 and request.method != "HEAD"
         items = try_format_rows_quickly(read[0], RowStyle.JSON_ITEMS) if is_one_piece else None
-        counter = _count_non_finite(rows, form, read, may_have_nulls=items is None or b"null" in items)
-        rows = _add_warnings(rows, counter, is_complete=is_complete)
-        if rows.is_strict:
-            check_metadata(rows.meta)
+        if is_complete:
+            rows = _move_late_warnings(rows)
+        if rows.policy is not None:
+            rows.policy.check_metadata(rows.meta)
         headers = result_headers(rows.meta)
         if is_complete and (cursor := rows.cursor()) is not None:
             headers["X-Cursor"] = cursor
@@ -127,7 +125,7 @@ async def start_response(
         await resources.close()
         return Response(body, headers=headers, media_type=MEDIA_TYPES[form])
 
-    all_rows = msgspec.structs.replace(rows, batches=_chain_batches(read, rows, counter, recheck))
+    all_rows = msgspec.structs.replace(rows, batches=_chain_batches(read, rows, recheck))
     escapes = form is ResultFormat.CSV and wants_escaped_formulas(request)
     if form is ResultFormat.PARQUET and is_complete and size_bytes <= TINY_BYTES_MAX:
         encoder = _run_inline
@@ -335,50 +333,23 @@ async def _read_ahead(rows: Rows, read: list["pa.RecordBatch"]) -> tuple[int, bo
     return size_bytes, True
 
 
-def _count_non_finite(
-    rows: Rows, form: ResultFormat, read: list["pa.RecordBatch"], *, may_have_nulls: bool
-) -> NonFiniteCounter | None:
-    """Start to count the values that `form` writes as null. Return None if it keeps infinity and NaN."""
-    if form in {ResultFormat.ARROW, ResultFormat.PARQUET}:
-        return None
-    counter = NonFiniteCounter(rows.schema, is_nested_only=form is ResultFormat.CSV or not may_have_nulls)
-    for batch in read:
-        counter.add(batch)
-    return counter
-
-
-def _add_warnings(rows: Rows, counter: NonFiniteCounter | None, *, is_complete: bool) -> Rows:
-    """Put the warnings about the batches that have been read into `meta`, and the others into the late warnings."""
-
-    def list_non_finite(*, is_complete: bool) -> list[TopicWarning]:
-        return [] if counter is None else counter.list_warnings(is_complete=is_complete)
-
-    def list_late_warnings() -> list[TopicWarning]:
-        return [*list_non_finite(is_complete=True), *rows.list_late_warnings()]
-
-    warnings = [*list_non_finite(is_complete=is_complete), *rows.meta.warnings]
-    if not is_complete:
-        return msgspec.structs.replace(
-            rows, meta=replace(rows.meta, warnings=warnings), list_late_warnings=list_late_warnings
-        )
-    warnings += rows.list_late_warnings()
-    if not warnings:
+def _move_late_warnings(rows: Rows) -> Rows:
+    """Put the late warnings of a result that has been read to its end into `meta`."""
+    late = rows.list_late_warnings()
+    if not late:
         return rows
-    return msgspec.structs.replace(rows, meta=replace(rows.meta, warnings=warnings), list_late_warnings=tuple)
+    meta = replace(rows.meta, warnings=[*rows.meta.warnings, *late])
+    return msgspec.structs.replace(rows, meta=meta, list_late_warnings=tuple)
 
 
 async def _chain_batches(
-    read: list["pa.RecordBatch"], rows: Rows, counter: NonFiniteCounter | None, recheck: Callable[[], None]
+    read: list["pa.RecordBatch"], rows: Rows, recheck: Callable[[], None]
 ) -> AsyncGenerator["pa.RecordBatch"]:
     for batch in read:
         yield batch
     read.clear()
     async for batch in rows.batches:
         recheck()
-        if counter is not None:
-            counter.add(batch)
-            if rows.is_strict:
-                check_warnings(counter.list_warnings(is_complete=False))
         yield batch
 
 

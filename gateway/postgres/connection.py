@@ -83,7 +83,7 @@ class PostgresConnection:
             admit=self._admit,
             on_error=self._audit_error,
             stall_s=services.settings.stall_s,
-            is_strict=services.settings.is_strict,
+            strict=services.settings.strict,
             dialect=services.settings.dialect,
             is_standby=services.is_standby,
         )

@@ -28,14 +28,13 @@ from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
 
 from ..exact_numbers import has_decimals, keep_doubles, query_exactly, restore_fractions
-from ..strict_mode import make_strict
 from . import messages
 from .commands import Command, Verb, parse_command
 from .copy_format import CopyFormat
 from .errors import PostgresError, SqlState, StaleStatementError
 from .portals import Portal, Portals
 from .rows import Framer, encode_rows, try_encode_rows_quickly
-from .session_state import STRICT, SessionState
+from .session_state import SessionState
 from .statements import Column, PreparedStatement, PreparedStatements, list_columns
 
 if TYPE_CHECKING:
@@ -219,7 +218,7 @@ class PortalExecutor:
                 self._state.check_time_zone()
                 portal.resources.enter_context(self._admit())
                 result = await self._query(statement, portal.values)
-                result = await make_strict(result) if self._state.is_on(STRICT) else result
+                result = await self._state.policy.guard(result)
                 batches = result.batches
                 if result.may_warn_late:
                     # Closing a generator that has not started would not close its source.
@@ -381,5 +380,5 @@ def _describe_effect(warning: TopicWarning) -> str:
     if warning.affects_result:
         return "The result may be affected."
     if warning.problem in {"catching_up", "blocked"}:
-        return "The result may be out of date, but strict mode accepts it."
+        return "The result may be out of date."
     return "The result is not affected."

@@ -44,7 +44,7 @@ class Session:
         admit: Callable[[], AbstractContextManager[object]] = nullcontext,
         on_error: Callable[[Exception], None] = lambda _: None,
         stall_s: float = 60.0,
-        is_strict: bool = False,
+        strict: bool | None = None,
         dialect: str = "duckdb",
         is_standby: Callable[[], bool] = lambda: False,
     ) -> None:
@@ -52,7 +52,7 @@ class Session:
         self._on_error = on_error
         self._stall_s = stall_s
         self._send = send
-        self._state = SessionState(startup.get("user", ""), is_strict=is_strict, dialect=dialect, is_standby=is_standby)
+        self._state = SessionState(startup.get("user", ""), strict=strict, dialect=dialect, is_standby=is_standby)
         self._statements = PreparedStatements()
         self._portals = Portals()
         self._executor = PortalExecutor(

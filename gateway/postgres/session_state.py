@@ -13,7 +13,7 @@ from query.sql.binding.postgres.zones import spell_setting
 from sharding.api.standby_roles import make_standby_error
 from store.errors import InvalidQueryError
 
-from ..strict_mode import REJECTION
+from ..strict_mode import ResultPolicy
 from .commands import check_isolation
 from .errors import PostgresError, SqlState
 
@@ -25,6 +25,8 @@ REPORTED: Final = (
 )
 """The settings that are sent as ParameterStatus."""
 STRICT: Final = "timesplit.strict"
+_STRICT_WORDS: Final = {True: "on", False: "off", None: "auto"}
+_POLICIES: Final = {word: ResultPolicy(strict, f"send SET {STRICT} = off") for strict, word in _STRICT_WORDS.items()}
 SETTINGS_MAX: Final = 256
 _HARMLESS: Final = {
     "check_function_bodies": "on", "default_transaction_deferrable": "off", "effective_cache_size": "4GB",
@@ -42,7 +44,7 @@ _TIMEOUTS: Final = ("statement_timeout", "lock_timeout", "idle_in_transaction_se
 _FIXED: Final = {"idle_session_timeout": "0", "in_hot_standby": "off", "role": "none", "transaction_timeout": "0"}
 _STANDBY: Final = {"in_hot_standby": "on", "transaction_read_only": "on"}
 """The settings by which drivers recognize a standby, for `target_session_attrs`."""
-_DEFAULTS: Final = {STRICT: "off", **dict.fromkeys(_TIMEOUTS, "0"), **_HARMLESS, **_FIXED, **DEFAULT_SETTINGS}
+_DEFAULTS: Final = {STRICT: "auto", **dict.fromkeys(_TIMEOUTS, "0"), **_HARMLESS, **_FIXED, **DEFAULT_SETTINGS}
 _ZONE: Final = _DEFAULTS["TimeZone"]
 _NAMES: Final = {name.lower(): name for name in _DEFAULTS} | {f"timesplit.{DIALECT}": DIALECT}
 _TRUE: Final = ("on", "1", "t", "tr", "tru", "true", "y", "ye", "yes")
@@ -56,7 +58,8 @@ _VARIABLE: Final = {
     "client_min_messages": "debug[1-5]?|log|info|notice|warning|error",
     "extra_float_digits": "[123]",
     "search_path": rf'(.*, *)?"?{SCHEMA}"?( *,.*)?',
-    **dict.fromkeys(("default_transaction_read_only", "transaction_read_only", "jit", STRICT), _BOOLEAN),
+    **dict.fromkeys(("default_transaction_read_only", "transaction_read_only", "jit"), _BOOLEAN),
+    STRICT: f"auto|{_BOOLEAN}",
     **dict.fromkeys(_TIMEOUTS, _DURATION),
 }
 """The settings that can change, with the values under which the listener behaves as PostgreSQL would."""
@@ -86,7 +89,7 @@ class SessionState:
         self,
         user: str,
         *,
-        is_strict: bool = False,
+        strict: bool | None = None,
         dialect: str = "duckdb",
         is_standby: Callable[[], bool] = lambda: False,
     ) -> None:
@@ -94,7 +97,7 @@ class SessionState:
         self.is_failed = False
         self.process_id = 0
         self._user = user
-        own = {STRICT: "on" if is_strict else "off", DIALECT: dialect, "session_authorization": user}
+        own = {STRICT: _STRICT_WORDS[strict], DIALECT: dialect, "session_authorization": user}
         self._initial: Mapping[str, str] = {**_DEFAULTS, **own}
         self._committed = self._values = self._initial
         self._local_values: Mapping[str, str] = {}
@@ -124,13 +127,17 @@ class SessionState:
     def timeout_s(self) -> float | None:
         return self.get_duration_s("statement_timeout")
 
+    @property
+    def policy(self) -> ResultPolicy:
+        return _POLICIES[self.settings[STRICT]]
+
     def is_on(self, name: str) -> bool:
         return self.settings[name].lower() in _TRUE
 
     def check_time_zone(self) -> None:
         """Raise PostgresError if a strict client expects its days to begin in another time zone."""
         if self.is_on(STRICT) and (notice := self._find_zone_notice()):
-            raise PostgresError(SqlState.DATA_EXCEPTION, f"{REJECTION} {notice}")
+            raise PostgresError(SqlState.DATA_EXCEPTION, notice)
 
     def _find_zone_notice(self) -> str | None:
         if (zone := self._local_values.get("TimeZone", self._values["TimeZone"])) == self.settings["TimeZone"]:
@@ -262,7 +269,9 @@ def _check_value(name: str, value: str) -> str:
         return default
     if name in _VARIABLE or name not in _DEFAULTS:
         if len(value) <= VALUE_CHARACTERS_MAX and re.fullmatch(_VARIABLE.get(name, "(?s).*"), value, re.IGNORECASE):
-            return {STRICT: "on" if value.lower() in _TRUE else "off", DIALECT: value.lower()}.get(name, value)
+            if name == STRICT and value.lower() != "auto":
+                return _STRICT_WORDS[value.lower() in _TRUE]
+            return value.lower() if name in {STRICT, DIALECT} else value
         raise PostgresError(
             SqlState.INVALID_VALUE,
             f"The value {value[:100]!r} is not supported for {name}. Its default is {default!r}."

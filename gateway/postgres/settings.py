@@ -24,5 +24,5 @@ class PostgresSettings:
     stall_s: float = 60.0
     idle_s: float = 600.0
     close_s: float = 3.0
-    is_strict: bool = False
+    strict: bool | None = None
     dialect: str = "duckdb"

@@ -10,6 +10,7 @@ from urllib.parse import quote, unquote
 import click
 import orjson
 
+from store.errors import add_override
 from store.model.name_suggestions import find_closest_name
 
 from ..errors import NodeUnreachableError, TimesplitError
@@ -115,6 +116,8 @@ class NodeClient:
                 yield response
         except ProblemError as rejection:
             error_type = RetriableError if rejection.status in _RETRIABLE_STATUSES else ClientError
+            if rejection.title == "UNRELIABLE_RESULT":
+                raise ClientError(add_override(str(rejection), "add --no-strict")) from rejection
             hint = self._find_hint(rejection.status, path)
             raise error_type(f"{end_sentence(rejection)} {hint}" if hint else str(rejection)) from rejection
         except NodeUnreachableError as error:

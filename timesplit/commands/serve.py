@@ -126,5 +126,7 @@ def command(config: Path | None, *, is_print: bool, **options: Value | None) -> 
 def _print_settings(loaded: LoadedSettings) -> None:
     for setting in fields(Settings):
         meaning = get_setting_spec(setting.name)
-        value = format_setting(setting.name, getattr(loaded.settings, setting.name))
-        click.echo(f"{setting.name} = {value}  # {loaded.origins[setting.name]}; {meaning.unit}: {meaning.description}")
+        value = getattr(loaded.settings, setting.name)
+        # TOML has no null, so a setting without a value is a comment.
+        line = f"# {setting.name} =" if value is None else f"{setting.name} = {format_setting(setting.name, value)}"
+        click.echo(f"{line}  # {loaded.origins[setting.name]}; {meaning.unit}: {meaning.description}")

@@ -147,7 +147,7 @@ def _convert_value(setting: Field[Value], raw: Value) -> Value:
     spec = get_setting_spec(name)
     if name == "insecure":
         return "peer" if raw == "peer" else str(_convert_flag(name, raw, "true, false or peer")).lower()
-    if isinstance(setting.default, bool):
+    if isinstance(setting.default, bool | None):
         return _convert_flag(name, raw, "true or false")
     if isinstance(setting.default, int):
         if name == "workers" and raw == "auto":

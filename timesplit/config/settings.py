@@ -61,6 +61,10 @@ def _flag(default: bool, description: str) -> bool:
     return field(default=default, metadata={"meaning": SettingSpec(description)})
 
 
+def _optional_flag(description: str) -> bool | None:
+    return field(default=None, metadata={"meaning": SettingSpec(description)})
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     """The settings of a node, including every limit on a queue, loop, frame or wait that an operator can change."""
@@ -356,8 +360,9 @@ class Settings:
     query_waiting_max: int = _count(
         64, "queries", 0, 10_000, "Number of HTTP queries admitted beyond query_threads. Further ones get status 429."
     )
-    strict_queries: bool = _flag(
-        default=False, description="Fail a query if a warning affects its result, unless its client chooses otherwise."
+    strict_queries: bool | None = _optional_flag(
+        "With false, queries return doubtful results with warnings instead of errors. With true, they fail even for"
+        " stray values. A client can choose otherwise."
     )
     query_memory_bytes: int = _count(
         256 * MIB,

@@ -4,10 +4,11 @@ from http import HTTPStatus
 
 from gateway.http.problems import PROBLEMS, ProblemKind
 from sharding.errors import UnknownTopicError
-from store.errors import UnreliableResultError
+from store.errors import UnreliableResultError, add_override
 
 from ..clients.http_api import ProblemError
 from ..errors import LoginError, NodeRefusedError
+from .hints import OVERRIDE
 
 # Starlette's title for a path that matches no route, which here means that the topic name is impossible.
 NO_SUCH_PATH = "NOT_FOUND"
@@ -23,5 +24,7 @@ def to_exception(rejection: ProblemError, *preferred: type[Exception]) -> Except
     kinds = [kind for kind in preferred if kind in candidates] or candidates
     if kinds == [UnreliableResultError]:
         code = rejection.problem.get("code")
-        return UnreliableResultError(rejection.detail, code=code if isinstance(code, str) else None)
+        return UnreliableResultError(
+            add_override(rejection.detail, OVERRIDE), code=code if isinstance(code, str) else None
+        )
     return kinds[0](rejection.detail) if len(kinds) == 1 else NodeRefusedError(str(rejection))

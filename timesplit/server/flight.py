@@ -36,7 +36,7 @@ def wire_flight(
     flight_settings = FlightSettings(
         connections_max=flight_connections_max(settings.http_connections_max),
         calls_max=settings.query_threads + settings.query_waiting_max,
-        is_strict=settings.strict_queries,
+        strict=settings.strict_queries,
         parameter_typing=ParameterTyping(settings.flight_parameter_types),
     )
     calls = FlightService(

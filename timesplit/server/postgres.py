@@ -34,7 +34,7 @@ def wire_postgres(  # noqa: PLR0913 - all but two are keyword-only
     limits = PostgresSettings(
         connections_max=settings.http_connections_max,
         queries_max=settings.query_threads + settings.query_waiting_max,
-        is_strict=settings.strict_queries,
+        strict=settings.strict_queries,
         dialect=settings.postgres_dialect,
         idle_s=settings.connection_idle_ms / 1000,
     )

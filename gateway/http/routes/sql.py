@@ -23,7 +23,6 @@ from sharding.api.streams import ResultMetadata
 
 from ...audit import AuditLog
 from ...exact_numbers import has_decimals, keep_doubles, parse_fraction, query_exactly
-from ...strict_mode import make_strict
 from ...view_audit import audit_statement
 from ..admission import Admission
 from ..api_route import ROW_MEDIA_TYPES, ApiRoute
@@ -33,7 +32,7 @@ from ..parameters import read_parameters
 from ..problem_responses import problem_response
 from ..problems import HttpError
 from ..response_models import RowsAnswer
-from ..result_formats import ResultFormat, Rows, negotiate_format, wants_strict
+from ..result_formats import ResultFormat, Rows, negotiate_format, read_policy
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, cancel_on_disconnect, start_response
 
@@ -126,7 +125,7 @@ class SqlEndpoint:
         if (sql_service := self._sql_service) is None:
             return problem_response(501, "NOT_IMPLEMENTED", "SQL is not available on this node.")
         form = negotiate_format(request, ResultFormat.JSON)
-        is_strict = wants_strict(request, self._settings)
+        policy = read_policy(request, self._settings)
         text, exact, doubles = await self._read_statement(request)
         # A GET changes nothing. The SQL service rejects these statements, and says where they work.
         change = parse_view_statement(text, has_parameters=bool(exact)) if request.method == "POST" else None
@@ -140,14 +139,13 @@ class SqlEndpoint:
             if form in _TYPED_FORMATS and has_decimals(exact, doubles):
                 plan_with_doubles = partial(sql_service.plan, text, doubles, requester)
                 found = await keep_doubles(found, plan_with_doubles, may_round=True)
-            found = await make_strict(found) if is_strict else found
+            found = await policy.guard(found)
             rows = Rows(
                 schema=found.schema,
                 batches=found.batches,
                 meta=found.meta,
                 list_late_warnings=found.list_late_warnings,
                 is_usually_small=True,
-                is_strict=is_strict,
             )
             return await start_response(request, form, rows, self._in_thread, resources)
 

@@ -51,7 +51,7 @@ from ..parameters import (
 from ..problems import HttpError
 from ..request_access import get_request_access
 from ..response_models import OffsetsAnswer, RowsAnswer, SplitAnswer, SplitsAnswer, WatermarkAnswer
-from ..result_formats import ResultFormat, Rows, meta_json, negotiate_format, result_headers, wants_strict
+from ..result_formats import ResultFormat, Rows, meta_json, negotiate_format, read_policy, result_headers
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, start_response
 
@@ -284,14 +284,14 @@ class StreamEndpoints:
         self, request: Request, default: ResultFormat, run_query: Callable[[], Awaitable[Rows]]
     ) -> Response:
         form = negotiate_format(request, default)
-        is_strict = wants_strict(request, self._settings)
+        policy = read_policy(request, self._settings)
         resources = ResponseResources(self._admission.admit_query(), self._metrics, self._settings.stall_deadline_s)
         ticket = get_ticket()
 
         async def respond() -> Response:
             ticket.watch_erasures([request.path_params["topic"]])
             rows = await run_query()
-            rows = replace(rows, batches=GuardedBatches(rows.batches, ticket), is_strict=is_strict)
+            rows = replace(rows, batches=GuardedBatches(rows.batches, ticket), policy=policy)
             return await start_response(request, form, rows, self._in_thread, resources)
 
         try:

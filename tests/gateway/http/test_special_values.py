@@ -7,9 +7,9 @@ import httpx
 import numpy as np
 import pyarrow as pa
 import pytest
+from gateway.http.non_finite import NonFiniteCounter
 
 from gateway.http.app import build_app
-from gateway.http.non_finite import NonFiniteCounter
 from query.batched_result import BatchedResult
 from sharding.api.streams import ResultMetadata
 from tests.support.fake_node import FakeNode
