@@ -22,7 +22,6 @@ from gateway.http.listen_socket import listen
 from gateway.http.response_frames import WARNINGS_MARK
 from gateway.http.result_formats import ResultFormat
 from gateway.http.server import HttpServer
-from gateway.strict_mode import REJECTION
 from query.sql.engine.worker_messages import BATCH_ROWS
 from query.sql.sources.fields.resolver import FieldResolver
 from tests.query.sql.sources.fields.test_resolver import Topics, open_topics
@@ -223,7 +222,7 @@ async def test_the_command_prints_the_warning_for_every_output(tmp_path, is_comp
             arguments = [QUERY, "--http", address, *options]
             rejected = await asyncio.to_thread(CliRunner().invoke, query_command, [*arguments, "--strict"])
             assert rejected.exit_code == 1
-            assert REJECTION in f"{rejected.stderr}{rejected.exception}"
+            assert "--no-strict" in f"{rejected.stderr}{rejected.exception}"
 
             found = await asyncio.to_thread(CliRunner().invoke, query_command, arguments)
             assert (found.exit_code, found.stderr.count("unreadable in 1 of 3")) == (0, 1), options

@@ -13,7 +13,7 @@ import psycopg
 import pytest
 
 import timesplit
-from gateway.strict_mode import REJECTION, check_metadata
+from gateway.strict_mode import ResultPolicy
 from query.sql.sources.fields import resolver, search
 from query.sql.sources.fields.search import Limit
 from sharding.api.consistency import Freshness
@@ -57,7 +57,7 @@ def node(tmp_path_factory):
 def test_every_client_of_a_strict_node_gets_an_error_but_not_for_advice(node):
     with connect_clients(node, strict=None) as clients:
         for query in clients.values():
-            with pytest.raises(REJECTIONS, match=f"{REJECTION}.*qty=double"):
+            with pytest.raises(REJECTIONS, match="qty=double"):
                 query(SUM)
             assert query("SELECT sum(rare), count(absent) FROM sales") == [(7, 0)]
             assert query(f"{SUM} WHERE _ts <= epoch_ms({T0})") == [(1,)]
@@ -289,7 +289,9 @@ def test_a_node_without_a_replica_applies_the_switch(tmp_path):
 def test_unavailable_data_is_an_error(gap):
     counts = {"live_splits": 0, "historic_splits": 0, "served_by": 1}
     with pytest.raises(UnreliableResultError, match="17"):
-        check_metadata(ResultMetadata(as_of="", watermark_ms=0, plan={}, freshness=Freshness(**{gap: [17]}), **counts))
+        ResultPolicy(None, "").check_metadata(
+            ResultMetadata(as_of="", watermark_ms=0, plan={}, freshness=Freshness(**{gap: [17]}), **counts)
+        )
 
 
 @pytest.mark.parametrize(("problem", "affects_result"), [("sparse", False), ("mistyped", True)])

@@ -13,7 +13,7 @@ from store.errors import InvalidQueryError
 from store.inspection.fix_commands import topics_command
 from store.runs.predicate_pushdown import NO_SCHEMA
 
-OVERRIDE = "pass strict=False"
+OVERRIDE: Final = "pass strict=False"
 _TIME_SETTINGS: Final = {"--time": "event.time.path", "--time-format": "event.time.format"}
 
 

@@ -24,7 +24,6 @@ def to_exception(rejection: ProblemError, *preferred: type[Exception]) -> Except
     kinds = [kind for kind in preferred if kind in candidates] or candidates
     if kinds == [UnreliableResultError]:
         code = rejection.problem.get("code")
-        return UnreliableResultError(
-            add_override(rejection.detail, OVERRIDE), code=code if isinstance(code, str) else None
-        )
+        message = add_override(rejection.detail, OVERRIDE)
+        return UnreliableResultError(message, code=code if isinstance(code, str) else None)
     return kinds[0](rejection.detail) if len(kinds) == 1 else NodeRefusedError(str(rejection))

@@ -711,7 +711,7 @@ def test_print_config_shows_every_setting_with_its_source(
     config.write_text("partitions = 7\n")
     monkeypatch.setenv("TIMESPLIT_QUERY_THREADS", "3")
     shown = alone("serve", "--config", str(config), "--kafka", "127.0.0.1:5", "--print-config")
-    lines = dict(line.split(" = ", 1) for line in shown.out.splitlines())
+    lines = dict(line.removeprefix("# ").split(" = ", 1) for line in shown.out.splitlines())
     assert set(lines) == {setting.name for setting in fields(Settings)}
     assert lines["partitions"].startswith("7  # file")
     assert lines["query_threads"].startswith("3  # environment; threads")
