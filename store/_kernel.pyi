@@ -112,18 +112,21 @@ def retime(
 ) -> bytes | None: ...
 
 # Prepare an opaque, immutable plan for `extract`. `nodes` are `store.decoding.path_tree.PathNode`. Each field has its
-# type, its leniency, its node, the node of its flat name (or its node again), the timestamp cells per second, and the
-# power of ten by which a timestamp's number is multiplied (or -1 if it has no unit). Optionally, its node with
-# Connect's envelope toggled and the node of the envelope's schema follow.
+# type, its node, the node of its flat name (or its node again), the timestamp cells per second, and the power of ten by
+# which a timestamp's number is multiplied (or -1 if it has no unit). Optionally, its node with Connect's envelope
+# toggled and the node of the envelope's schema follow. `markers` are `store.decoding.markers.MARKERS`.
 def plan_fields(
-    nodes: tuple[tuple[str, int, int, int, int, int], ...], fields: tuple[tuple[str | int, ...], ...], /
+    nodes: tuple[tuple[str, int, int, int, int, int], ...],
+    fields: tuple[tuple[str | int, ...], ...],
+    markers: tuple[str, ...],
+    /,
 ) -> object: ...
 
 # Decode fields from JSON values into `cells`, which has one row per field. A value is payload[start:end], or null if
 # start is -1. `codes` has a mapping that assigns codes for each string or `json` field. A double is stored as its bits,
 # a string as its code, a null as 0, and other types as integers. Return each field's (null mask, mistyped mask, drop
-# codes), which are None if no row is set, and the number of values that are not JSON. With `binary`, which is
-# `store.decoding.compiled_plans.BinaryRows`, the values are Avro or Protobuf.
+# codes, readings), which are None if no row is set, and the number of values that are not JSON. With `binary`, which
+# is `store.decoding.compiled_plans.BinaryRows`, the values are Avro or Protobuf.
 def extract(
     plan: object,
     payload: Buffer,
@@ -133,7 +136,7 @@ def extract(
     cells: Int64Array | array[int],
     binary: tuple[object, ...] | None = None,
     /,
-) -> tuple[list[tuple[bytearray | None, bytearray | None, bytearray | None]], int]: ...
+) -> tuple[list[tuple[bytearray | None, bytearray | None, bytearray | None, bytearray | None]], int]: ...
 
 # Prepare an opaque plan for the Avro or Protobuf records of one root, which follows `head_bytes` and any message
 # indexes. `types` are `store.decoding.wire_types.WireType`, and `encode` turns an object into JSON.

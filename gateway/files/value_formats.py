@@ -18,17 +18,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from store.decoding.markers import MARKERS
+
 from .options import DAY_FIRST, MONTH_FIRST, YEAR_FIRST
 
 Int64Array = NDArray[np.int64]
 
-# Strings that mean "no value" in a column of numbers or times, including spreadsheet errors. In a string column, "NA"
-# stays a string.
-NULL_STRINGS: Final = pa.array(
-    ["", "-", "\u2013", "nan", "<na>", "na", "n/a", "nat", "null", "none", "nil", "\\n",
-     "inf", "+inf", "-inf", "infinity", "+infinity", "-infinity", "\u221e", "-\u221e",
-     "#n/a", "#div/0!", "#value!", "#ref!", "#name?", "#num!", "#null!"]
-)  # fmt: skip
+# JSON has no infinity, so it is loaded as null. It must not turn a column of numbers into one of strings.
+_INFINITIES: Final = ("inf", "+inf", "-inf", "infinity", "+infinity", "-infinity", "\u221e", "-\u221e")
+# Strings that mean "no value" in a column of numbers or times. In a string column, "NA" stays a string.
+NULL_STRINGS: Final = pa.array([*MARKERS, *_INFINITIES])
 
 
 class ValueKind(StrEnum):

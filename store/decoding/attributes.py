@@ -5,7 +5,7 @@
 attribute uses is not read.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Final, NamedTuple
@@ -19,7 +19,7 @@ from ..model.byte_spans import Spans
 from ..model.field_paths import RecordPart
 from ..model.fields import TIMESTAMPS, Field, TimeUnit
 from ..model.schema import Schema
-from .faults import DROP_CODES, VALUE_FAULTS, Fault, find_other_units
+from .faults import DROP_CODES, VALUE_FAULTS, Fault, Reading, find_other_units
 from .json_fields import FieldColumns
 from .line_protocol import convert_points
 from .logical_reader import LogicalReader
@@ -38,12 +38,17 @@ class DecodedAttributes(NamedTuple):
 
     `not_json_count` is the number of values that are not JSON objects, Avro records, Protobuf messages or points. It is
     0 if no attribute reads the value. `faults` has the masks of all faults by their keys (`store.decoding.faults`).
+
+    `is_mistyped` covers the faults `MISTYPED` and `NARROW`. `is_converted` marks the cells whose values had another
+    type, and `is_marker` the nulls that were markers (`store.decoding.json_fields`).
     """
 
     columns: dict[str, Column]
     is_mistyped: dict[str, BoolArray]
     not_json_count: int
     faults: dict[str, BoolArray]
+    is_converted: Mapping[str, BoolArray] = {}
+    is_marker: Mapping[str, BoolArray] = {}
 
 
 class AttributeDecoder:
@@ -130,6 +135,7 @@ class AttributeDecoder:
         missing: set[SchemaId] = set()
         not_json_count = 0
         faults: dict[str, BoolArray] = {}
+        readings: dict[str, NDArray[np.uint8]] = {}
         statuses = None
         if self._reads_lines:
             values, statuses, _ = convert_points(records.read_values())
@@ -148,17 +154,17 @@ class AttributeDecoder:
             for number, name in enumerate(names) if found.drops else ():
                 if (codes := found.drops.get(number)) is not None and name in self._schema.attributes:
                     faults.update(_iter_drops(name, part, codes, statuses))
+            if found.readings:
+                readings |= {names[number]: codes for number, codes in found.readings.items()}
             if part is RecordPart.VALUE:
                 not_json_count = found.not_json_count
         if missing:
             self._report_missing(set(islice(missing, MISSING_SCHEMAS_MAX)))
-        for name, field in self._times.items():
-            if (mask := find_other_units(field, columns[name])) is not None and (
-                mask := mask & self._depends_on_unit(name, columns[name], records, is_brief=is_brief)
-            ).any():
-                faults[Fault.WRONG_UNIT + name] = mask
+        if self._times:
+            faults.update(self._iter_wrong_units(columns, records, is_brief=is_brief))
         columns = columns if self._is_in_order else self._complete(columns)
-        return DecodedAttributes(columns, is_mistyped, not_json_count, faults)
+        decoded = DecodedAttributes(columns, is_mistyped, not_json_count, faults)
+        return _add_readings(decoded, readings) if readings else decoded
 
     def release_dictionaries(self) -> None:
         """Replace large string dictionaries, so that each is freed with the last column that uses it."""
@@ -175,6 +181,16 @@ class AttributeDecoder:
             return reader.read(records, missing, is_brief=False)
         missing |= lacking
         return found
+
+    def _iter_wrong_units(
+        self, columns: Mapping[str, Column], records: RecordParts, *, is_brief: bool
+    ) -> Iterator[tuple[str, BoolArray]]:
+        for name, field in self._times.items():
+            if (mask := find_other_units(field, columns[name])) is None:
+                continue
+            mask &= self._depends_on_unit(name, columns[name], records, is_brief=is_brief)
+            if mask.any():
+                yield Fault.WRONG_UNIT + name, mask
 
     def _depends_on_unit(self, name: str, column: Column, records: RecordParts, *, is_brief: bool) -> BoolArray:
         """Return a mask of the bare numbers. Text and logical types state their time, however unlikely it is."""
@@ -197,6 +213,23 @@ class AttributeDecoder:
             self.missing_schemas |= missing
         if self._check_missing is not None:
             self._check_missing(missing)
+
+
+def _add_readings(decoded: DecodedAttributes, readings: Mapping[str, NDArray[np.uint8]]) -> DecodedAttributes:
+    """Add the masks of converted values and markers, and count narrow numbers apart from other mistyped values."""
+    # The operands of a computed attribute are read even if they are not among the columns.
+    declared = [name for name in readings if name in decoded.columns]
+
+    def select(reading: Reading) -> dict[str, BoolArray]:
+        masks: dict[str, BoolArray] = {name: readings[name] == reading for name in declared}
+        return {name: mask for name, mask in masks.items() if mask.any()}
+
+    for name, is_narrow in select(Reading.NARROW).items():
+        decoded.faults[Fault.NARROW + name] = is_narrow
+        has_no_reading = decoded.faults.pop(name) & ~is_narrow
+        if has_no_reading.any():
+            decoded.faults[name] = has_no_reading
+    return decoded._replace(is_converted=select(Reading.CONVERTED), is_marker=select(Reading.MARKER))
 
 
 def _iter_drops(

@@ -1,16 +1,17 @@
-"""The faults by which a column drops or misreads a value that its record has. Absent fields and tombstones are none.
+"""The faults by which a column drops or misreads a value that its record has.
 
-Decoders return a mask for each fault under its key, and live indexes, manifests and queries count by the same keys.
+Absent fields, tombstones and markers (`store.decoding.markers`) are no faults. Decoders return a mask for each fault
+under its key, and live indexes, manifests and queries count by the same keys.
 """
 
-from enum import StrEnum
+from enum import IntEnum, StrEnum
 from typing import Final
 
 import numpy as np
 
 from ..model.blocks import BoolArray, Column
 from ..model.field_paths import FieldPath, RecordPart
-from ..model.fields import Field, TimeUnit
+from ..model.fields import AttributeType, Field, TimeUnit
 from ..model.time_formats import INFERRED_SECONDS_END, INFERRED_SECONDS_MIN
 from .connect_types import ENVELOPE_PAYLOAD, ENVELOPE_SCHEMA
 
@@ -26,6 +27,17 @@ class Fault(StrEnum):
     PARENT = "parent\0"
     ENVELOPE = "envelope\0"
     WRONG_UNIT = "wrong_unit\0"
+    # Release 0.5 rejects an unknown start that ends with a zero byte. It takes this one for a column that it lacks.
+    NARROW = "narrow\1"
+    """A number that only a wider type would hold. It is not also counted as `MISTYPED`."""
+
+
+class Reading(IntEnum):
+    """What a decoder made of a value that does not have its field's type, as in `store/native/json_fields.c`."""
+
+    CONVERTED = 1
+    MARKER = 2
+    NARROW = 3
 
 
 VALUE_FAULTS: Final = (Fault.UNREADABLE, Fault.MULTILINE)
@@ -35,8 +47,15 @@ DROP_CODES: Final = {Fault.UNREADABLE: 1, Fault.PARENT: 2, Fault.ENVELOPE: 3}
 
 def split_key(key: str) -> tuple[Fault, str]:
     """Return the fault and the column of a key."""
+    if key.startswith(Fault.NARROW):
+        return Fault.NARROW, key.removeprefix(Fault.NARROW)
     end = key.find("\0") + 1
     return Fault(key[:end]), key[end:]
+
+
+def may_be_narrow(field: Field) -> bool:
+    """Return whether a field accepts only whole numbers, so that it can have the fault `NARROW`."""
+    return field.kind is AttributeType.LONG or (field.kind is AttributeType.TIMESTAMP and field.unit is None)
 
 
 def toggle_envelope(path: FieldPath) -> FieldPath | None:

@@ -15,6 +15,7 @@ from ..model.fields import JSON_BYTES_MAX
 BLANKS: Final = " \t\n\r"
 # Stands for a value that is present, but that no field can use.
 UNUSABLE: Final = object()
+NOT_A_NUMBER: Final = object()
 
 # The text is already validated, so separators can be skipped like whitespace.
 _SEPARATORS: Final = re.compile(r"[ \t\n\r,:]*+")
@@ -31,7 +32,10 @@ class NumberText:
 
 
 _DECODER: Final = json.JSONDecoder(
-    strict=False, parse_int=NumberText, parse_float=NumberText, parse_constant=lambda _: UNUSABLE
+    strict=False,
+    parse_int=NumberText,
+    parse_float=NumberText,
+    parse_constant=lambda word: NOT_A_NUMBER if word == "NaN" else UNUSABLE,
 )
 
 
@@ -43,7 +47,7 @@ class JsonDocument:
     root: object
 
     def find_scalar(self, path: FieldPath) -> object:
-        """Return the string, NumberText or boolean at a path, None if it is missing, or else UNUSABLE."""
+        """Return the string, NumberText, boolean or NOT_A_NUMBER at a path, None if it is missing, or else UNUSABLE."""
         found = path.find(self.root)
         if isinstance(found, dict | list) or (isinstance(found, str) and _SURROGATE.search(found)):
             return UNUSABLE

@@ -1,16 +1,19 @@
 """Decodes fields of JSON values into columns.
 
 An unusable field never affects the others. Its cell is null, and is also marked as *mistyped* if the field is present
-and not JSON null. Every other null is *missing*.
+and neither JSON null nor a marker. Every other null is *missing*.
 
 - If a member occurs twice, the last one wins. A top-level member with a path's `flat_name` wins over the path.
-- A boolean is not a number, an integer is a valid double, and an integer beyond int64 is mistyped.
+- A boolean is not a number, and an integer is a valid double.
 - Integers up to 2^53 may have a decimal point or an exponent, because some producers write 3 as 3.0.
-- NaN, Infinity, numbers beyond a double (1e999), and strings with a lone surrogate or invalid UTF-8 are mistyped.
+- A mistyped number is also *narrow* if a wider type holds it: any finite number in a long, and a fraction in a
+  timestamp without a unit.
+- NaN is a *marker*, and so is a string of `store.decoding.markers`, unless the field is a string.
+- Infinity, numbers beyond a double (1e999), and strings with a lone surrogate or invalid UTF-8 are mistyped.
 - Strings may contain control characters. `store.model.timestamps` lists the accepted timestamp strings.
 - A timestamp with a unit is computed exactly from a number's digits and rounded down. Without a unit, it is an integer.
-- A lenient field accepts quoted numbers (also +5, 007, .5 and 5.) and booleans (in any case), with whitespace around
-  them. A lenient string accepts numbers and booleans as they are written.
+- Quoted numbers (also +5, 007, .5 and 5.) and booleans (in any case), with any whitespace around them, are *converted*,
+  and then follow the rules of bare ones. For a string, numbers and booleans are converted as they are written.
 - A `json` field is the value's text without whitespace, as strict JSON: control characters are escaped, and NaN and
   Infinity are quoted. It is mistyped if that exceeds 64 KiB or contains an invalid string.
 - A byte order mark or a schema registry prefix is skipped.
@@ -37,7 +40,8 @@ from ..model.byte_spans import Spans
 from ..model.dictionaries import DICTIONARY_SIZE_MAX, StringTable, make_table
 from ..model.fields import AttributeType, Field
 from .connect_types import ENVELOPE_PAYLOAD, ENVELOPE_SCHEMA
-from .faults import toggle_envelope
+from .faults import Reading, toggle_envelope
+from .markers import MARKERS
 from .path_tree import PathNode, Steps, build_path_tree
 from .python_json_fields import CELL_DTYPES, PythonFieldFinder, build_column, timestamp_scale
 
@@ -56,6 +60,8 @@ class FieldColumns(NamedTuple):
     not_json_count: int
     drops: Mapping[int, NDArray[np.uint8]] = {}
     """The drop code of each cell, by the number of each field that has any."""
+    readings: Mapping[int, NDArray[np.uint8]] = {}
+    """The `faults.Reading` of each cell or 0, by the number of each field that has any."""
 
 
 class JsonFieldReader:
@@ -85,20 +91,33 @@ class JsonFieldReader:
         """Decode JSON values, or with `binary` (`store.decoding.compiled_plans.BinaryRows`), Avro and Protobuf."""
         dictionaries = (self._sharing or self).prepare_dictionaries() if self._has_text else self._dictionaries
         if (compiled := kernel.compiled) is None:
-            return self._read_in_python(values, dictionaries)
+            return self._drop_converted(self._read_in_python(values, dictionaries))
         if self._plan is None:
-            self._plan = compiled.plan_fields(*_describe_fields(self._fields))
+            self._plan = compiled.plan_fields(*_describe_fields(self._fields), MARKERS)
         cells = np.empty((len(self._fields), len(values.starts)), np.int64)
         masks, not_json_count = compiled.extract(self._plan, *values, dictionaries, cells, binary)
         drops: dict[int, NDArray[np.uint8]] = {}
-        found = FieldColumns([], [], not_json_count, drops)
-        for number, (nulls, mistyped, codes) in enumerate(masks):
-            if codes is not None:
-                drops[number] = np.frombuffer(codes, np.uint8)
+        readings: dict[int, NDArray[np.uint8]] = {}
+        found = FieldColumns([], [], not_json_count, drops, readings)
+        for number, (nulls, mistyped, drop_codes, reading_codes) in enumerate(masks):
+            if drop_codes is not None:
+                drops[number] = np.frombuffer(drop_codes, np.uint8)
+            if reading_codes is not None:
+                readings[number] = np.frombuffer(reading_codes, np.uint8)
             is_null = None if nulls is None else np.frombuffer(nulls, np.bool_)
             strings = dictionaries[number]
             found.columns.append(Column(_convert_cells(cells[number], self._fields[number].kind), is_null, strings))
             found.is_mistyped.append(None if mistyped is None else np.frombuffer(mistyped, np.bool_))
+        return self._drop_converted(found)
+
+    def _drop_converted(self, found: FieldColumns) -> FieldColumns:
+        for number, codes in found.readings.items():
+            if not self._fields[number].is_lenient and (mask := codes == Reading.CONVERTED).any():
+                column, is_mistyped = found.columns[number], found.is_mistyped[number]
+                column.values[mask] = codes[mask] = 0
+                is_null = mask if column.is_null is None else mask | column.is_null
+                found.columns[number] = Column(column.values, is_null, column.dictionary)
+                found.is_mistyped[number] = mask if is_mistyped is None else mask | is_mistyped
         return found
 
     def read_integers(self, value: memoryview, null: int) -> Sequence[int] | None:
@@ -106,10 +125,10 @@ class JsonFieldReader:
         if (compiled := kernel.compiled) is None:
             return None
         if self._plan is None:
-            self._plan = compiled.plan_fields(*_describe_fields(self._fields))
+            self._plan = compiled.plan_fields(*_describe_fields(self._fields), MARKERS)
         cells, starts, ends = array("q", bytes(8 * len(self._fields))), array("q", (0,)), array("q", (len(value),))
         masks, _ = compiled.extract(self._plan, value, starts, ends, self._dictionaries, cells)
-        for number, (nulls, _, _) in enumerate(masks):
+        for number, (nulls, *_) in enumerate(masks):
             if nulls is not None:
                 cells[number] = null
         return cells
@@ -138,9 +157,12 @@ class JsonFieldReader:
         if self._finder is None:
             self._finder = PythonFieldFinder(self._fields)
         members, not_json_count, drops = self._finder.find(values.to_list())
-        found = FieldColumns([], [], not_json_count, drops)
-        for field, field_members, dictionary in zip(self._fields, members, dictionaries, strict=True):
-            column, is_mistyped = build_column(field, field_members, dictionary)
+        readings: dict[int, NDArray[np.uint8]] = {}
+        found = FieldColumns([], [], not_json_count, drops, readings)
+        for number, field in enumerate(self._fields):
+            column, is_mistyped, reading_codes = build_column(field, members[number], dictionaries[number])
+            if reading_codes is not None:
+                readings[number] = reading_codes
             found.columns.append(column)
             found.is_mistyped.append(is_mistyped)
         return found
@@ -158,7 +180,6 @@ def _describe_fields(
     return nodes, tuple(
         (
             field.kind,
-            field.is_lenient,
             numbers[field.path.steps],
             numbers[flat_path],
             field.cell_unit.per_second,

@@ -18,7 +18,7 @@ from .content_columns import ContentReader
 from .json_fields import FieldColumns
 from .lenient_json import parse_json
 from .outlines import Writer
-from .part_readers import DocumentReader, overlay_column, overlay_mask
+from .part_readers import DocumentReader, overlay_column, overlay_mask, overlay_readings
 from .record_parts import RecordParts
 from .schema_cache import SchemaCache, SchemaId
 from .stated_types import StatedType
@@ -44,13 +44,16 @@ class LogicalReader:
     def read(self, records: RecordParts, missing: set[SchemaId], *, is_brief: bool) -> FieldColumns:
         found, count = self._documents.read(records, missing, is_brief=is_brief), len(self._fields)
         columns, masks = found.columns[:count], found.is_mistyped[:count]
+        readings = {**found.readings}
         envelopes = self._read_envelopes(records)
         for (at, converter), texts in zip(self._converters.items(), found.columns[count:], strict=True):
             if contents := _convert_texts(self._fields[at], texts, envelopes):
                 rows, converted = np.array([*contents], np.int64), converter.read([[*contents.values()]])
                 columns[at] = overlay_column(columns[at], rows, converted.columns[0])
                 masks[at] = overlay_mask(masks[at], rows, converted.is_mistyped[0], len(texts))
-        return FieldColumns(columns, masks, found.not_json_count, found.drops)
+                if at in readings or converted.readings:
+                    readings[at] = overlay_readings(readings.get(at), rows, converted.readings.get(0), len(texts))
+        return FieldColumns(columns, masks, found.not_json_count, found.drops, readings)
 
     def release_dictionaries(self) -> None:
         for reader in (self._documents, *self._converters.values()):

@@ -1,11 +1,12 @@
 """Readers for the fields of one part of a record: a JSON, Avro or Protobuf document, a whole key, or a header."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol, cast
 
 import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
 from ..errors import DamagedValueError, LongCheckError, MissingSchemaError
 from ..model.blocks import BoolArray, Column, Int64Array
@@ -16,7 +17,7 @@ from ..model.fields import AttributeType, Field
 from .compiled_plans import BinaryRows, try_compile
 from .connect_types import ENVELOPE_PAYLOAD
 from .content_columns import ContentReader, to_json_text
-from .faults import DROP_CODES, Fault, toggle_envelope
+from .faults import DROP_CODES, Fault, Reading, toggle_envelope
 from .json_document import try_parse_document
 from .json_fields import FieldColumns, JsonFieldReader
 from .lenient_json import REGISTRY_PREFIX_BYTES, is_json_payload, is_too_deep, strip_prefix
@@ -288,12 +289,13 @@ class DocumentReader:
                 [overlay_mask(base, rows, top, len(starts)) for base, top in masks],
                 found.not_json_count - len(rows),
                 found.drops,
+                {**found.readings, **_overlay_all_readings(found, rows, layer)},
             )
         return found
 
 
 class _TextReader:
-    """The base of the readers whose fields are text, and therefore lenient."""
+    """The base of the readers whose fields are text."""
 
     __slots__ = ("_contents", "_fields")
 
@@ -303,6 +305,13 @@ class _TextReader:
 
     def release_dictionaries(self) -> None:
         self._contents.release_dictionaries()
+
+    def _convert(self, contents: Sequence[Sequence[object]]) -> FieldColumns:
+        found = self._contents.read(contents)
+        # Text has no type, so a number in it is not converted from another one.
+        for codes in found.readings.values():
+            codes[codes == Reading.CONVERTED] = 0
+        return found
 
 
 class HeaderReader(_TextReader):
@@ -316,7 +325,7 @@ class HeaderReader(_TextReader):
         for field in self._fields:
             found = records.find_header(str(field.path.steps[0]))
             contents.append([None] * records.count if found is None else _read_texts(field, found.to_list()))
-        return self._contents.read(contents)
+        return self._convert(contents)
 
 
 class WholeKeyReader(_TextReader):
@@ -357,7 +366,7 @@ class WholeKeyReader(_TextReader):
             for row, document in documents.items():
                 is_as_text = field.kind is AttributeType.STRING and isinstance(document, dict | list)
                 column[row] = to_json_text(cast("object", document)) if is_as_text else document
-        return self._contents.read(contents)
+        return self._convert(contents)
 
 
 def _try_reader(
@@ -394,7 +403,15 @@ def _take_rows(found: FieldColumns, rows: Int64Array) -> FieldColumns:
         return None if mask is None else mask[rows]
 
     columns = [Column(one.values[rows], take(one.is_null), one.dictionary) for one in found.columns]
-    return FieldColumns(columns, [*map(take, found.is_mistyped)], 0)
+    readings = {number: codes[rows] for number, codes in found.readings.items()}
+    return FieldColumns(columns, [*map(take, found.is_mistyped)], 0, readings=readings)
+
+
+def _overlay_all_readings(base: FieldColumns, rows: Int64Array, top: FieldColumns) -> Mapping[int, NDArray[np.uint8]]:
+    return {
+        number: overlay_readings(base.readings.get(number), rows, codes, len(base.columns[number]))
+        for number, codes in top.readings.items()
+    }
 
 
 def _read_texts(field: Field, texts: Sequence[bytes | None]) -> list[object]:
@@ -422,3 +439,11 @@ def overlay_mask(base: BoolArray | None, rows: Int64Array, top: BoolArray | None
     mask = np.zeros(count, np.bool_) if base is None else base.copy()
     mask[rows] = False if top is None else top
     return mask if mask.any() else None
+
+
+def overlay_readings(
+    base: NDArray[np.uint8] | None, rows: Int64Array, top: NDArray[np.uint8] | None, count: int
+) -> NDArray[np.uint8]:
+    codes = np.zeros(count, np.uint8) if base is None else base.copy()
+    codes[rows] = 0 if top is None else top
+    return codes

@@ -1,12 +1,13 @@
 """The Python twin of the C extension's JSON decoder. `store.decoding.json_fields` states the rules.
 
-If all fields are top-level members without a unit or leniency, msgspec decodes them and skips the others (0.17 us for
-two attributes of seven). Other fields, and values that msgspec rejects, use `store.decoding.json_document`.
+If all fields are top-level members without a unit, msgspec decodes them and skips the others (0.17 us for two
+attributes of seven). Other fields, and values that msgspec rejects, use `store.decoding.json_document`.
 """
 
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from itertools import repeat
 from math import isfinite
 from operator import attrgetter
 from typing import Final, cast
@@ -21,9 +22,10 @@ from ..model.field_paths import FieldPath, descend
 from ..model.fields import AttributeType, Field, TimeUnit
 from ..model.timestamps import parse_timestamp
 from .connect_types import ENVELOPE_PAYLOAD, ENVELOPE_SCHEMA
-from .faults import DROP_CODES, Fault, toggle_envelope
-from .json_document import BLANKS, NumberText, try_parse_document
+from .faults import DROP_CODES, Fault, Reading, may_be_narrow, toggle_envelope
+from .json_document import BLANKS, NOT_A_NUMBER, NumberText, try_parse_document
 from .lenient_json import is_too_deep, strip_prefix
+from .markers import is_marker
 
 INT64_MIN: Final = -(1 << 63)
 INT64_MAX: Final = (1 << 63) - 1
@@ -41,6 +43,8 @@ CELL_DTYPES: Final[Mapping[AttributeType, type[np.generic]]] = {
 }
 
 _SCALAR = int | float | str | bool | None
+# msgspec does not keep the text of a number, so a value with one for a string is left to `json_document`.
+_TEXT_SCALAR = str | bool | None
 # The type of the members that are valid cells without any conversion.
 _EXACT_TYPES: Final = {
     AttributeType.LONG: int,
@@ -70,7 +74,7 @@ class PythonFieldFinder:
         slots = {f"field_{number}": field for number, field in enumerate(fields)}
         names = {slot: name for slot, field in slots.items() if (name := _try_simple_name(field)) is not None}
         is_simple = len(set(names.values())) == len(fields)
-        definitions = [(slot, _SCALAR, None) for slot in slots]
+        definitions = [(slot, _TEXT_SCALAR if field.kind.is_text else _SCALAR, None) for slot, field in slots.items()]
         self._row = msgspec.defstruct("Row", definitions, rename=names if is_simple else None, gc=False)
         self._decoder = msgspec.json.Decoder(self._row) if is_simple else None
 
@@ -125,8 +129,13 @@ def _find_drop(path: FieldPath, root: object) -> int:
     return DROP_CODES[Fault.ENVELOPE] if depth == len(other.steps) and found is not None else 0
 
 
-def build_column(field: Field, members: list[object], strings: StringTable | None) -> tuple[Column, BoolArray | None]:
-    """Convert a field's members to a column and a mask of its mistyped cells. `strings` is its dictionary."""
+def build_column(
+    field: Field, members: list[object], strings: StringTable | None
+) -> tuple[Column, BoolArray | None, NDArray[np.uint8] | None]:
+    """Convert a field's members to a column, a mask of its mistyped cells and their readings.
+
+    `strings` is the field's dictionary.
+    """
     dtype, exact_type = CELL_DTYPES[field.kind], _EXACT_TYPES[field.kind]
 
     def store(cells: Sequence[object], is_null: BoolArray | None) -> Column:
@@ -136,14 +145,40 @@ def build_column(field: Field, members: list[object], strings: StringTable | Non
 
     if {exact_type}.issuperset(map(type, members)):
         with suppress(OverflowError):  # An integer beyond int64 is mistyped below.
-            return store(members, None), None
+            return store(members, None), None, None
     convert = _CONVERTERS[field.kind]
     cells = [None if member is None else convert(member, field) for member in members]
+    codes = np.fromiter(map(_find_reading, members, cells, repeat(field)), np.uint8, len(cells))
+    readings = codes if codes.any() else None
     is_null = np.fromiter((cell is None for cell in cells), np.bool_, len(cells))
     if not is_null.any():
-        return store(cells, None), None
-    is_mistyped = is_null & np.fromiter((member is not None for member in members), np.bool_, len(members))
-    return store([0 if cell is None else cell for cell in cells], is_null), is_mistyped if is_mistyped.any() else None
+        return store(cells, None), None, readings
+    is_present = np.fromiter((member is not None for member in members), np.bool_, len(members))
+    is_mistyped = is_null & is_present & (codes != Reading.MARKER)
+    column = store([0 if cell is None else cell for cell in cells], is_null)
+    return column, is_mistyped if is_mistyped.any() else None, readings
+
+
+def _find_reading(member: object, cell: object, field: Field) -> int:
+    """Return the `Reading` of a member that has become this cell, or 0."""
+    if member is None:
+        return 0
+    if cell is not None:
+        return Reading.CONVERTED if _is_converted(member, field) else 0
+    if member is NOT_A_NUMBER or (isinstance(member, str) and is_marker(member)):
+        return Reading.MARKER
+    if not may_be_narrow(field) or (number := _try_double(member, field)) is None:
+        return 0
+    # A double holds a large number, whereas no type holds so late a time.
+    return Reading.NARROW if field.kind is AttributeType.LONG or not number.is_integer() else 0
+
+
+def _is_converted(member: object, field: Field) -> bool:
+    if not isinstance(member, str):
+        return field.kind.is_text
+    if field.kind is AttributeType.TIMESTAMP:
+        return parse_timestamp(member, field.cell_unit.per_second) is None
+    return not field.kind.is_text
 
 
 def timestamp_scale(field: Field) -> int:
@@ -153,7 +188,7 @@ def timestamp_scale(field: Field) -> int:
 
 def _try_simple_name(field: Field) -> str | None:
     """Return the name of the field's member if msgspec can decode it."""
-    if len(field.path.steps) != 1 or field.kind is AttributeType.JSON or field.is_lenient or field.unit is not None:
+    if len(field.path.steps) != 1 or field.kind is AttributeType.JSON or field.unit is not None:
         return None
     name = field.path.steps[0]
     # msgspec rejects quotes, backslashes and control characters in field names.
@@ -169,16 +204,16 @@ def _is_utf8(value: bytes) -> bool:
     return True
 
 
-def _try_match_number(member: object, field: Field) -> re.Match[str] | None:
+def _try_match_number(member: object) -> re.Match[str] | None:
     if isinstance(member, NumberText):
         return _NUMBER.fullmatch(member.text)
-    return _NUMBER.fullmatch(member.strip(BLANKS)) if field.is_lenient and isinstance(member, str) else None
+    return _NUMBER.fullmatch(member.strip(BLANKS)) if isinstance(member, str) else None
 
 
-def _try_number(member: object, field: Field) -> int | float | None:
+def _try_number(member: object) -> int | float | None:
     if isinstance(member, int | float):
         return None if isinstance(member, bool) else member
-    if (found := _try_match_number(member, field)) is None:
+    if (found := _try_match_number(member)) is None:
         return None
     sign, whole, fraction, _, exponent = found.groups()
     if fraction is None and exponent is None and len(digits := whole.lstrip("0")) <= INT64_DIGITS:
@@ -203,8 +238,8 @@ def _try_int64(number: int | None) -> int | None:
     return number if number is not None and INT64_MIN <= number <= INT64_MAX else None
 
 
-def _try_long(member: object, field: Field) -> int | None:
-    if isinstance(number := _try_number(member, field), float):
+def _try_long(member: object, _: Field) -> int | None:
+    if isinstance(number := _try_number(member), float):
         return int(number) if number.is_integer() and abs(number) < EXACT_DOUBLE_MAX else None
     return _try_int64(number)
 
@@ -214,27 +249,27 @@ def _try_timestamp(member: object, field: Field) -> int | None:
         return _try_int64(parsed)
     if field.unit is None:
         return _try_long(member, field)
-    found = _try_match_number(member, field)
+    found = _try_match_number(member)
     return None if found is None else _try_int64(_try_scale(found, timestamp_scale(field)))
 
 
-def _try_double(member: object, field: Field) -> float | None:
+def _try_double(member: object, _: Field) -> float | None:
     try:
-        return None if (number := _try_number(member, field)) is None else float(number)
+        return None if (number := _try_number(member)) is None else float(number)
     except OverflowError:
         return None
 
 
-def _try_boolean(member: object, field: Field) -> bool | None:
-    if field.is_lenient and isinstance(member, str):
+def _try_boolean(member: object, _: Field) -> bool | None:
+    if isinstance(member, str):
         return _BOOLEANS.get(member.strip(BLANKS).lower())
     return member if isinstance(member, bool) else None
 
 
-def _try_string(member: object, field: Field) -> str | None:
-    if field.is_lenient and isinstance(member, NumberText):
+def _try_string(member: object, _: Field) -> str | None:
+    if isinstance(member, NumberText):
         return member.text
-    if field.is_lenient and isinstance(member, bool):
+    if isinstance(member, bool):
         return "true" if member else "false"
     return member if isinstance(member, str) else None
 

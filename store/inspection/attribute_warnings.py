@@ -98,7 +98,13 @@ class _Inspector:
             return None
         is_missing = is_missing & self._sample.has_value
         whole = [Fault.UNREADABLE] if field.path.part is RecordPart.VALUE else []
-        for key in self._decoded.faults.keys() & {name, Fault.PARENT + name, Fault.ENVELOPE + name, *whole}:
+        for key in self._decoded.faults.keys() & {
+            name,
+            Fault.NARROW + name,
+            Fault.PARENT + name,
+            Fault.ENVELOPE + name,
+            *whole,
+        }:
             is_missing &= ~self._decoded.faults[key]
         if not (count := int(np.count_nonzero(is_missing))):
             return None

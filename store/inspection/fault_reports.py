@@ -28,6 +28,7 @@ REPORTS: Final[Mapping[Fault, tuple[WarningCode, str]]] = {
     Fault.PARENT: (WarningCode.MISTYPED_PARENT, "is null because a parent has another type"),
     Fault.ENVELOPE: (WarningCode.SWITCHED_ENVELOPE, "is null because Kafka Connect's envelope is switched on or off"),
     Fault.WRONG_UNIT: (WarningCode.WRONG_UNIT, "seems to have the wrong unit"),
+    Fault.NARROW: (WarningCode.NARROW_TYPE, "is null because its type is too narrow"),
 }
 """The code of each fault, and the words that follow the subject of its message."""
 
@@ -39,6 +40,7 @@ _ADVICE: Final = {
     Fault.PARENT: f"No path reads all of the values, so correct the producer. {_RAW}",
     Fault.ENVELOPE: "To read all records, use the field with and without `payload.` in coalesce().",
     Fault.WRONG_UNIT: "If the records use different units, declare it as `double`, and convert it in the query.",
+    Fault.NARROW: "Declare it as `double`.",
 }
 
 
@@ -79,9 +81,10 @@ def diagnose_fault(
         command = None if path in others else fix_command(topic, schema, target, replace(field, path=path))
         return rows[0], f"the field is at {path.text}", command
     index, cause = diagnose(field, documents, has_values=has_values, taken=others)
-    if fault is Fault.MISTYPED:
+    is_of_type = fault in {Fault.MISTYPED, Fault.NARROW}
+    if is_of_type:
         cause = _find_range_cause(field, sample, rows[index]) or explain_mistyped(field, cause)
-    fix = None if has_values and fault is not Fault.MISTYPED else cause.fix
+    fix = None if has_values and not is_of_type else cause.fix
     return rows[index], cause.text, fix and fix_command(topic, schema, schema.key_of(name), fix)
 
 

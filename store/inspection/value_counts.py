@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from ..decoding.connect_types import ENVELOPE_PAYLOAD
-from ..decoding.faults import Fault, toggle_envelope
+from ..decoding.faults import Fault, may_be_narrow, toggle_envelope
 from ..model.blocks import BoolArray, Column
 from ..model.field_paths import RecordPart
 from ..model.fields import TIMESTAMPS
@@ -87,6 +87,8 @@ def map_fault_keys(schema: Schema, names: Collection[str]) -> dict[str, str]:
             keys.setdefault(Fault.UNREADABLE.value, name)
             if schema.reads_lines:
                 keys.setdefault(Fault.MULTILINE.value, name)
+        if may_be_narrow(field):
+            keys[Fault.NARROW + name] = name
         if field.column_type in TIMESTAMPS:
             keys[Fault.WRONG_UNIT + name] = name
         if toggle_envelope(field.path) not in paths:
@@ -110,9 +112,8 @@ def count_faults(schema: Schema, columns: Mapping[str, Column], masks: Mapping[s
     for name, column in columns.items():
         if (column.is_null is None and not masks) or name in schema.computed:
             continue
-        mistyped, wrong_unit = (
-            (_count(masks.get(name)), _count(masks.get(Fault.WRONG_UNIT + name))) if masks else (0, 0)
-        )
+        mistyped = _count(masks.get(name)) + _count(masks.get(Fault.NARROW + name))
+        wrong_unit = _count(masks.get(Fault.WRONG_UNIT + name))
         if any(faults := Faults(_count(column.is_null) - mistyped, mistyped, wrong_unit)):
             found[name] = faults
     for name in list_value_columns(schema) if Fault.MULTILINE in masks else ():

@@ -20,7 +20,6 @@ typedef struct {
 
 typedef struct {
     char type; /* the first letter of its AttributeType */
-    int is_lenient;
     int node, flat_node; /* flat_node wins if the document has it; it equals node if there is no flat name */
     int per_second;      /* the unit of timestamp cells */
     int scale;           /* a timestamp's number is multiplied by 10^scale; NO_UNIT accepts only integers */
@@ -31,12 +30,13 @@ typedef struct {
 
 enum { NO_UNIT = -1 };
 
-/* An immutable description of what to read. `source` keeps the names alive. */
+/* An immutable description of what to read. `source` keeps the names and the markers alive. */
 typedef struct {
     PyObject *source;
     Node *nodes;
     Field *fields;
-    int node_count, field_count, schema_node;
+    const char **markers; /* `store.decoding.markers.MARKERS` */
+    int node_count, field_count, marker_count, schema_node;
     bool reads_whole_document;
 } Plan;
 
@@ -165,11 +165,14 @@ static inline Drop find_drop(const Field *field, const Walk *walk) {
 
 /* The output of one field in one call. Each mask is a bytearray that is created when its first row is set. */
 typedef struct {
-    PyObject *codes, *nulls, *mistyped, *drops;
+    PyObject *codes, *nulls, *mistyped, *drops, *readings;
     char *null_bytes; /* the contents of `nulls`, which sparse records set often */
 } Column;
 
-typedef enum { FAILED = -1, IS_SET, IS_MISSING, IS_MISTYPED } Outcome; /* failed: a Python exception is set */
+/* The outcomes from 1 to 3 are `store.decoding.faults.Reading`. FAILED means that a Python exception is set. */
+typedef enum { FAILED = -1, IS_SET, IS_CONVERTED, IS_MARKER, IS_NARROW, IS_MISSING, IS_MISTYPED } Outcome;
+
+static inline Outcome as_converted(Outcome outcome) { return outcome == IS_SET ? IS_CONVERTED : outcome; }
 
 /* Look up or assign a string's code in `codes`, a StringTable. */
 static inline Outcome find_code(const Column *column, Cursor word, int64_t *code) {
@@ -177,11 +180,13 @@ static inline Outcome find_code(const Column *column, Cursor word, int64_t *code
 }
 
 /* Convert to an integer. Up to 2^53, a decimal point or exponent is allowed, as in 3.0. */
-static Outcome to_whole(const Value *number, uint8_t *scratch, int64_t *cell) {
+static Outcome to_whole(const Field *field, const Value *number, uint8_t *scratch, int64_t *cell) {
     double value;
-    if (number->is_whole) return to_long(number, cell) ? IS_SET : IS_MISTYPED;
+    if (to_long(number, cell)) return IS_SET;
     if (!to_double(number, scratch, &value)) return PyErr_Occurred() ? FAILED : IS_MISTYPED;
-    if (fabs(value) >= (double)((int64_t)1 << 53) || value != floor(value)) return IS_MISTYPED;
+    if (value != floor(value)) return IS_NARROW;
+    /* A double holds a large number, whereas no type holds so late a time. */
+    if (fabs(value) >= (double)((int64_t)1 << 53)) return field->type == 'l' ? IS_NARROW : IS_MISTYPED;
     *cell = (int64_t)value;
     return IS_SET;
 }
@@ -192,7 +197,7 @@ static inline Outcome convert_number(const Field *field, const Value *number, ui
     case 't':
         if (field->scale != NO_UNIT) return to_scaled_long(number, field->scale, cell) ? IS_SET : IS_MISTYPED;
         /* fall through */
-    case 'l': return to_whole(number, scratch, cell);
+    case 'l': return to_whole(field, number, scratch, cell);
     case 'd':
         if (!to_double(number, scratch, &value)) return PyErr_Occurred() ? FAILED : IS_MISTYPED;
         memcpy(cell, &value, sizeof value);
@@ -201,14 +206,21 @@ static inline Outcome convert_number(const Field *field, const Value *number, ui
     }
 }
 
-/* Convert the contents of a string for a lenient field of another type. */
-static Outcome convert_quoted(const Field *field, Cursor text, uint8_t *scratch, int64_t *cell) {
+static bool is_marker(const Plan *plan, Cursor text) {
+    for (int i = 0; i < plan->marker_count; i++)
+        if (is_quoted_word(text, plan->markers[i])) return true;
+    return false;
+}
+
+/* Convert the contents of a string for a field of another type. */
+static Outcome convert_quoted(const Plan *plan, const Field *field, Cursor text, uint8_t *scratch, int64_t *cell) {
     Value number;
     if (field->type == 'b') {
         *cell = is_quoted_word(text, "true");
-        return *cell || is_quoted_word(text, "false") ? IS_SET : IS_MISTYPED;
-    }
-    return read_quoted_number(text, &number) ? convert_number(field, &number, scratch, cell) : IS_MISTYPED;
+        if (*cell || is_quoted_word(text, "false")) return IS_CONVERTED;
+    } else if (read_quoted_number(text, &number))
+        return as_converted(convert_number(field, &number, scratch, cell));
+    return is_marker(plan, text) ? IS_MARKER : IS_MISTYPED;
 }
 
 static Outcome convert_json(const Column *column, const Value *from, uint8_t *scratch, int64_t *cell) {
@@ -217,8 +229,8 @@ static Outcome convert_json(const Column *column, const Value *from, uint8_t *sc
 }
 
 /* Convert a value to the field's cell: the bits of a double, the code of a string, or an integer. */
-static inline Outcome convert(const Field *field, const Column *column, const Value *from, uint8_t *scratch,
-                              int64_t *cell) {
+static inline Outcome convert(const Plan *plan, const Field *field, const Column *column, const Value *from,
+                              uint8_t *scratch, int64_t *cell) {
     if (from->kind == ABSENT || from->kind == NULL_WORD) return IS_MISSING;
     if (field->type == 'j') return convert_json(column, from, scratch, cell);
     if (from->kind == TEXT) {
@@ -227,11 +239,12 @@ static inline Outcome convert(const Field *field, const Column *column, const Va
         if (from->text.is_escaped) text = (Cursor){scratch, scratch + unescape(text, scratch)};
         if (field->type == 's') return find_code(column, text, cell);
         if (field->type == 't' && parse_timestamp(text.at, text.end - text.at, field->per_second, cell)) return IS_SET;
-        return field->is_lenient ? convert_quoted(field, text, scratch, cell) : IS_MISTYPED;
+        return convert_quoted(plan, field, text, scratch, cell);
     }
     if (from->kind == CELL) return *cell = from->cell, IS_SET;
-    if (from->kind == NOT_FINITE || from->kind == CONTAINER) return IS_MISTYPED;
-    if (field->type == 's') return field->is_lenient ? find_code(column, written_text(from), cell) : IS_MISTYPED;
+    if (from->kind == CONTAINER) return IS_MISTYPED;
+    if (from->kind == NOT_FINITE) return *from->text.span.at == 'N' ? IS_MARKER : IS_MISTYPED;
+    if (field->type == 's') return as_converted(find_code(column, written_text(from), cell));
     if (from->kind == NUMBER) return convert_number(field, from, scratch, cell);
     *cell = from->kind == TRUE_WORD;
     return field->type == 'b' ? IS_SET : IS_MISTYPED;
@@ -245,6 +258,7 @@ static void free_plan(Plan *plan) {
     Py_XDECREF(plan->source);
     PyMem_Free(plan->nodes);
     PyMem_Free(plan->fields);
+    PyMem_Free(plan->markers);
     PyMem_Free(plan);
 }
 
@@ -273,9 +287,8 @@ static bool read_fields(Plan *plan, PyObject *fields) {
     for (int i = 0; i < plan->field_count; i++) {
         Field *field = &plan->fields[i];
         const char *type;
-        if (!PyArg_ParseTuple(PyTuple_GetItem(fields, i), "spiiii|ii", &type, &field->is_lenient, &field->node,
-                              &field->flat_node, &field->per_second, &field->scale, &field->toggled_node,
-                              &field->schema_node))
+        if (!PyArg_ParseTuple(PyTuple_GetItem(fields, i), "siiii|ii", &type, &field->node, &field->flat_node,
+                              &field->per_second, &field->scale, &field->toggled_node, &field->schema_node))
             return false;
         field->type = *type;
         unsigned count = (unsigned)plan->node_count;
@@ -292,18 +305,29 @@ static bool read_fields(Plan *plan, PyObject *fields) {
     return true;
 }
 
+static bool read_markers(Plan *plan, PyObject *markers) {
+    for (int i = 0; i < plan->marker_count; i++)
+        if (!(plan->markers[i] = PyUnicode_AsUTF8AndSize(PyTuple_GetItem(markers, i), NULL))) return false;
+    return true;
+}
+
 PyObject *kernel_plan_fields(PyObject *module, PyObject *args) {
-    PyObject *nodes, *fields, *capsule = NULL;
+    PyObject *nodes, *fields, *markers, *capsule = NULL;
     (void)module;
-    if (!PyArg_ParseTuple(args, "O!O!:plan_fields", &PyTuple_Type, &nodes, &PyTuple_Type, &fields)) return NULL;
+    if (!PyArg_ParseTuple(args, "O!O!O!:plan_fields", &PyTuple_Type, &nodes, &PyTuple_Type, &fields, &PyTuple_Type,
+                          &markers))
+        return NULL;
     Py_ssize_t node_count = PyTuple_Size(nodes), field_count = PyTuple_Size(fields);
-    if (node_count < 1 || node_count > INT_MAX || field_count > INT_MAX)
+    Py_ssize_t marker_count = PyTuple_Size(markers);
+    if (node_count < 1 || node_count > INT_MAX || field_count > INT_MAX || marker_count > INT_MAX)
         return PyErr_Format(PyExc_ValueError, "cannot plan %zd nodes and %zd fields", node_count, field_count);
     Plan *plan = allocate(1, sizeof *plan);
     if (!plan) return NULL;
-    *plan = (Plan){.source = Py_NewRef(nodes), .node_count = (int)node_count, .field_count = (int)field_count};
+    *plan = (Plan){.source = Py_NewRef(args), .node_count = (int)node_count, .field_count = (int)field_count,
+                   .marker_count = (int)marker_count};
     if ((plan->nodes = allocate(node_count, sizeof(Node))) && (plan->fields = allocate(field_count, sizeof(Field))) &&
-        read_nodes(plan, nodes) && read_fields(plan, fields))
+        (plan->markers = allocate(marker_count, sizeof(char *))) && read_nodes(plan, nodes) &&
+        read_fields(plan, fields) && read_markers(plan, markers))
         capsule = PyCapsule_New(plan, PLAN_NAME, free_plan_capsule);
     if (!capsule) free_plan(plan);
     return capsule;
@@ -373,16 +397,19 @@ static bool extract_row(Extraction *to, Py_ssize_t row, bool *is_json) {
         if (value->kind == ABSENT) value = &to->walk.values[field->node];
         Column *column = &to->columns[i];
         int64_t *cell = (int64_t *)to->cells.buf + i * to->rows + row;
-        Outcome outcome = *is_json ? convert(field, column, value, to->walk.scratch, cell) : IS_MISSING;
+        Outcome outcome = *is_json ? convert(to->plan, field, column, value, to->walk.scratch, cell) : IS_MISSING;
         if (outcome == IS_SET) continue;
-        *cell = 0;
         if (outcome == FAILED) return false;
+        if (outcome <= IS_NARROW && !set_mask(&column->readings, row, to->rows, (char)outcome)) return false;
+        if (outcome == IS_CONVERTED) continue;
+        *cell = 0;
         if (!column->null_bytes) {
             if (!set_mask(&column->nulls, row, to->rows, 1)) return false;
             column->null_bytes = PyByteArray_AsString(column->nulls);
         }
         column->null_bytes[row] = 1;
-        if (outcome == IS_MISTYPED && !set_mask(&column->mistyped, row, to->rows, 1)) return false;
+        bool is_mistyped = outcome == IS_MISTYPED || outcome == IS_NARROW;
+        if (is_mistyped && !set_mask(&column->mistyped, row, to->rows, 1)) return false;
         if (!may_drop || (is_bare && field->is_top_member)) continue;
         Drop drop = !is_valid ? UNREADABLE : value->kind == ABSENT ? find_drop(field, &to->walk) : NO_DROP;
         if (drop && !set_mask(&column->drops, row, to->rows, (char)drop)) return false;
@@ -390,13 +417,13 @@ static bool extract_row(Extraction *to, Py_ssize_t row, bool *is_json) {
     return true;
 }
 
-/* Return a list of each field's (null mask, mistyped mask, drop codes). */
+/* Return a list of each field's (null mask, mistyped mask, drop codes, readings). */
 static PyObject *list_masks(const Extraction *from) {
     PyObject *masks = PyList_New(from->plan->field_count);
     for (int i = 0; masks && i < from->plan->field_count; i++) {
         const Column *one = &from->columns[i];
-        PyObject *own = PyTuple_Pack(3, one->nulls ? one->nulls : Py_None, one->mistyped ? one->mistyped : Py_None,
-                                     one->drops ? one->drops : Py_None);
+        PyObject *own = PyTuple_Pack(4, one->nulls ? one->nulls : Py_None, one->mistyped ? one->mistyped : Py_None,
+                                     one->drops ? one->drops : Py_None, one->readings ? one->readings : Py_None);
         if (!own || PyList_SetItem(masks, i, own)) Py_CLEAR(masks);
     }
     return masks;
@@ -422,6 +449,7 @@ PyObject *kernel_extract(PyObject *module, PyObject *args) {
         Py_XDECREF(to.columns[i].nulls);
         Py_XDECREF(to.columns[i].mistyped);
         Py_XDECREF(to.columns[i].drops);
+        Py_XDECREF(to.columns[i].readings);
     }
     close_binary(to.binary);
     PyBuffer_Release(&to.cells);

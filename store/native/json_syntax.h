@@ -235,8 +235,10 @@ static bool read_quoted_number(Cursor text, Value *number) {
 
 /* Return whether the contents of a string are this lower-case word, ignoring case and surrounding whitespace. */
 static bool is_quoted_word(Cursor text, const char *word) {
-    for (text = trim(text); *word; word++)
-        if ((take(&text) | 0x20) != *word) return false;
+    for (text = trim(text); *word; word++) {
+        int byte = take(&text);
+        if ((byte >= 'A' && byte <= 'Z' ? byte | 0x20 : byte) != (uint8_t)*word) return false;
+    }
     return text.at == text.end;
 }
 

@@ -33,7 +33,7 @@ from .payloads import fetch_pieces
 _FAULT_BITS: Final = {fault: 1 << number for number, fault in enumerate(Fault)}
 _NULL_BIT: Final = 1 << len(Fault)
 
-Marks = NDArray[np.int8]
+Marks = NDArray[np.uint8]
 
 
 class RowFaults(NamedTuple):
@@ -105,7 +105,7 @@ class LatestFaultCounter:
             masks = {_NULL_BIT: decoded.columns[column].is_null}
             for fault, bit in _FAULT_BITS.items():
                 masks[bit] = decoded.faults.get(fault.value if fault in VALUE_FAULTS else fault + column)
-            marks = np.zeros(len(events), np.int8)
+            marks = np.zeros(len(events), np.uint8)
             for bit, mask in masks.items():
                 if mask is not None:
                     marks[mask] |= bit

@@ -446,9 +446,10 @@ class Decoders:
 def _decode(compiled: ModuleType | None, decoder: JsonFieldReader, spans: Spans) -> tuple[list[object], int]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(kernel, "compiled", compiled)
-        columns, is_mistyped, not_json_count, drops = decoder.read(spans)
+        columns, is_mistyped, not_json_count, drops, readings = decoder.read(spans)
     found: list[object] = [None if mask is None else mask.tolist() for mask in is_mistyped]
     found.append({number: codes.tolist() for number, codes in drops.items()})
+    found.append({number: codes.tolist() for number, codes in readings.items()})
     for column in columns:
         nulls = None if column.is_null is None else column.is_null.tolist()
         words = None if column.dictionary is None else column.dictionary[-60:]

@@ -63,13 +63,13 @@ def test_arrays_of_the_wrong_size_are_rejected(compiled: ModuleType) -> None:
 @pytest.mark.parametrize("children", [(0, 1, 1, 1), (1, 2, 2, 2), (1, 0, 1, 1), (1, 1, 0, 1), (1, 1, 1, 0)])
 def test_a_plan_with_children_outside_the_tree_is_rejected(compiled: ModuleType, children: tuple[int, ...]) -> None:
     with pytest.raises(ValueError, match="children of node 0"):
-        compiled.plan_fields((("", -1, *children),), ())
+        compiled.plan_fields((("", -1, *children),), (), ())
 
 
 @pytest.mark.parametrize("numbers", [(1, 0, 1000, 0), (0, -1, 1000, 0), (0, 0, 0, 0), (0, 0, 1000, -2)])
 def test_a_plan_with_an_invalid_field_is_rejected(compiled: ModuleType, numbers: tuple[int, ...]) -> None:
     with pytest.raises(ValueError, match="field 0"):
-        compiled.plan_fields((("", -1, 1, 1, 1, 1),), (("timestamp", False, *numbers),))
+        compiled.plan_fields((("", -1, 1, 1, 1, 1),), (("timestamp", *numbers),), ())
 
 
 def test_a_string_field_needs_a_table(compiled: ModuleType) -> None:

@@ -21,4 +21,4 @@ def built_kernel() -> ModuleType:
 
 def plan_member(compiled: ModuleType, name: str, kind: str) -> object:
     """Return a plan for `compiled.extract` that reads one top-level member."""
-    return compiled.plan_fields(build_path_tree([(name,)])[0], ((kind, False, 1, 1, 1000, -1),))
+    return compiled.plan_fields(build_path_tree([(name,)])[0], ((kind, 1, 1, 1000, -1),), ())
