@@ -89,9 +89,8 @@ spec:
             # "true" allows clients without a login. "peer" allows only a peer port without certificates, which the
             # network policy must then guard.
             - { name: TIMESPLIT_INSECURE, value: "true" }
-            # Uncomment these two lines to serve PostgreSQL clients on timesplit:8432.
+            # Uncomment this line to serve PostgreSQL clients on timesplit:8432.
             # - { name: TIMESPLIT_POSTGRES, value: "0.0.0.0:8432" }
-            # - { name: TIMESPLIT_POSTGRES_DIALECT, value: postgresql }
             # Advertise the pod's DNS name, which stays the same when its address changes.
             - name: TIMESPLIT_ADVERTISE
               value: $(POD_NAME).timesplit-nodes.$(POD_NAMESPACE).svc

@@ -25,4 +25,4 @@ class PostgresSettings:
     idle_s: float = 600.0
     close_s: float = 3.0
     strict: bool | None = None
-    dialect: str = "duckdb"
+    dialect: str = "postgresql"

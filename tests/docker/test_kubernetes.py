@@ -55,7 +55,7 @@ def settings_of_pod(number: int, *, zone: str = "", without: str = "") -> Settin
     return container_settings(dict(line.split("=", 1) for line in lines))
 
 
-def test_the_commented_variables_start_the_postgres_listener_on_the_exposed_port(monkeypatch) -> None:
+def test_the_commented_variable_starts_the_postgres_listener_on_the_exposed_port(monkeypatch) -> None:
     options = re.findall(r"# - (\{.*)", (FOLDER / "statefulset.yaml").read_text())
     assert not settings_of_pod(1).postgres
     monkeypatch.setitem(CONTAINER, "env", [*CONTAINER["env"], *map(yaml.safe_load, options)])

@@ -25,7 +25,7 @@ BIG = (1 << 53) + 1
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):
-    yield from run_node(tmp_path_factory.mktemp("postgres"), "--postgres-dialect", "postgresql")
+    yield from run_node(tmp_path_factory.mktemp("postgres"))
 
 
 @pytest.fixture

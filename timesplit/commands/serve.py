@@ -44,7 +44,7 @@ class _ServeCommand(click.Command):
 @click.option("--kafka", help="HOST:PORT of the Kafka listener (default 127.0.0.1:9092).")
 @click.option("--http", help="HOST:PORT of the HTTP listener (default 127.0.0.1:8080).")
 @click.option("--postgres", help="HOST:PORT of the PostgreSQL listener (default: none).")
-@click.option("--postgres-dialect", help="SQL dialect of the PostgreSQL listener: duckdb (default) or postgresql.")
+@click.option("--postgres-dialect", help="SQL dialect of the PostgreSQL listener: postgresql (default) or duckdb.")
 @click.option("--advertise", help="HOST or HOST:PORT to advertise to clients.")
 @click.option("--workers", metavar="N", help="Number of nodes to start on this machine, or auto for one per core.")
 @click.option("--node-id", type=int, help="Id of this node (default 1).")

@@ -91,8 +91,8 @@ class Settings:
     )
     postgres: str = _text("", "Address of the PostgreSQL listener, such as 127.0.0.1:5432. Empty disables it.")
     postgres_dialect: str = _text(
-        "duckdb",
-        "SQL dialect of PostgreSQL sessions: duckdb, or postgresql for PostgreSQL's meaning of common expressions.",
+        "postgresql",
+        "SQL dialect of PostgreSQL sessions: postgresql, or duckdb for the meaning that statements have over HTTP.",
     )
     advertise: str = _text(
         "", "HOST or HOST:PORT advertised to clients. Empty means the listener's address or the host name."

@@ -69,7 +69,7 @@ def start_nodes(folder: Path, count: int, running: ExitStack) -> list[DemoNode]:
         data = folder / (f"node{index + 1}" if count > 1 else "data")
         kafka, http = _pick_address(9092 + index), _pick_address(8080 + index)
         arguments = ["-m", "timesplit", "serve", "--data", str(data), "--kafka", kafka, "--http", http, "--peer", peer]
-        arguments += ["--postgres", _pick_address(8432 + index), "--postgres-dialect", "postgresql"]
+        arguments += ["--postgres", _pick_address(8432 + index)]
         if count > 1:
             arguments += ["--node-id", str(index + 1), "--host", f"machine{index + 1}", "--members", members]
         children.append((running.enter_context(ChildProcess(arguments, folder / f"{data.name}.log")), data))

@@ -207,7 +207,7 @@ async def test_a_replacement_never_takes_another_dialect_or_zone_from_its_sessio
 
         await write_times(node)
         text, utc = "SELECT _ts, n / 2 AS n FROM e", make_dialect("UTC")
-        for name, own in (("v", make_dialect("CET")), ("w", PostgresDialect("al"))):
+        for name, own in (("v", make_dialect("CET")), ("w", PostgresDialect("al", {"postgres_dialect": "duckdb"}))):
             assert await define(name, text, own) == await define(name, text, utc) == await define(name, text, None)
             with pytest.raises(InvalidQueryError, match="postgres_dialect"):
                 await define(name, f"{text} WHERE n > 0", utc)

@@ -98,9 +98,8 @@ spec:
             - { name: TIMESPLIT_POSTGRES, value: "0.0.0.0:8432" }
             - { name: TIMESPLIT_POSTGRES_DIALECT, value: {{ .Values.postgres.dialect }} }
             {{- else }}
-            # Uncomment these two lines to serve PostgreSQL clients on {{ $name }}:8432.
+            # Uncomment this line to serve PostgreSQL clients on {{ $name }}:8432.
             # - { name: TIMESPLIT_POSTGRES, value: "0.0.0.0:8432" }
-            # - { name: TIMESPLIT_POSTGRES_DIALECT, value: postgresql }
             {{- end }}
             # Advertise the pod's DNS name, which stays the same when its address changes.
             - name: TIMESPLIT_ADVERTISE

@@ -28,7 +28,7 @@ DEFAULT_SETTINGS: Final[Mapping[str, str]] = {
     **dict.fromkeys(("lc_collate", "lc_ctype", "lc_monetary", "lc_numeric", "lc_time"), "C.UTF-8"),
     "max_identifier_length": "255",
     "max_index_keys": "32",
-    DIALECT: "duckdb",
+    DIALECT: "postgresql",
     "search_path": '"$user", public',
     "server_encoding": "UTF8",
     "server_version": SERVER_VERSION,
@@ -56,7 +56,7 @@ class PostgresDialect:
     @property
     def is_postgresql(self) -> bool:
         """Whether the expressions of docs/reference/postgres-expressions.md must give PostgreSQL's results."""
-        return self.settings.get(DIALECT) == "postgresql"
+        return self.settings.get(DIALECT) != "duckdb"
 
     @property
     def zone(self) -> tzinfo:

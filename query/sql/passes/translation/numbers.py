@@ -82,12 +82,6 @@ def _convert(call: Call, template: str, operands: list[Json] | None = None) -> J
     )
 
 
-def _warn_of_fraction(call: Call) -> None:
-    cause = "A division of integers keeps its fraction here, whereas PostgreSQL truncates it"
-    remedy = "For PostgreSQL's results, run SET postgres_dialect = postgresql. To truncate this one, write // for /."
-    call.draft.warn(WarningCode.UNTRUNCATED_DIVISION, "", "", cause, f"{cause}. {remedy}", affects_result=False)
-
-
 def _divide_integers(call: Call) -> str:
     """Truncate, unless an operand is an integer only because an undeclared field has had no fraction so far."""
     if call.draft.fields or any(call.draft.guessed.values()):
@@ -253,7 +247,6 @@ def _narrow_series(call: Call) -> str | None:
 
 
 RULES: Final = (
-    Rule("/", takes(INTEGERS, INTEGERS), _warn_of_fraction, DUCKDB),
     Rule("+ - * /", takes_pair(SMALLINT, INTEGER), lambda call: f"again($1::INTEGER {call.name} $2::INTEGER)"),
     Rule("/", takes(_WHOLE, _WHOLE), _divide_integers),
     Rule("+ - *", _INEXACT, _correct_digits),

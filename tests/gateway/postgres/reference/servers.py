@@ -46,7 +46,7 @@ def open_postgresql(port):
 def run_node():
     """Yield a node's process, and a connection to it."""
     (port,) = free_ports(1)
-    settings = {"TIMESPLIT_POSTGRES": f"127.0.0.1:{port}", "TIMESPLIT_POSTGRES_DIALECT": "postgresql"}
+    settings = {"TIMESPLIT_POSTGRES": f"127.0.0.1:{port}"}
     records = [
         {
             "key": f"k{values[0]}",

@@ -23,7 +23,7 @@ from tests.support.time_node import time_node
 
 DIALECTS = {
     "native": None,
-    "duckdb": PostgresDialect("user"),
+    "duckdb": PostgresDialect("user", {"postgres_dialect": "duckdb"}),
     "postgresql": PostgresDialect("user", {"postgres_dialect": "postgresql"}),
     "berlin": PostgresDialect("user", {"postgres_dialect": "postgresql", "TimeZone": "Europe/Berlin"}),
 }

@@ -16,7 +16,7 @@ from tests.query.sql.sources.fields.test_resolver import to_rows
 from tests.support.view_node import ANYONE, view_node
 
 POSTGRESQL = PostgresDialect("alice", {"postgres_dialect": "postgresql"})
-DUCKDB = PostgresDialect("alice")
+DUCKDB = PostgresDialect("alice", {"postgres_dialect": "duckdb"})
 EVENTS = ((0, {"s": "a", "n": 7, "x": 2.5, "extra": 7}), (1, {"s": "b", "extra": 9}))
 OWN_SYNTAX = (
     "DESCRIBE t",
