@@ -274,7 +274,8 @@ class LivePartition:
         decoder.missing_schemas = set()
         decoder.writers.clear()
         values, keys, headers = [located.value_spans()], [located.key_spans()], [located.header_spans()]
-        columns, _, not_json_count, is_faulty = decoder.decode_records(values, keys, headers, is_brief=is_brief)
+        decoded = decoder.decode_records(values, keys, headers, is_brief=is_brief)
+        columns, not_json_count, is_faulty = decoded.columns, decoded.not_json_count, decoded.faults
         unread: Sequence[DecodeFailure] = ()
         if not_json_count:
             own = {name: columns[name] for name in decoder.value_columns}
