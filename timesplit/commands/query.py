@@ -4,12 +4,12 @@ import sys
 from pathlib import Path
 
 import click
-import orjson
 
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient
 from .connection_options import node_options
 from .data_warnings import show_warnings, strict_option
+from .exact_rows import parse_rows
 from .output_files import FORMATS, formulas_option, make_output_parameters, output_option, write_result
 from .tables import show_table
 from .time_options import is_local
@@ -58,17 +58,20 @@ def command(  # noqa: PLR0913 - one parameter per option
                 sys.stdout.buffer.write(chunk)
             show_warnings(response.late_warnings)
             return
-        rows = [orjson.loads(line) for line in response.read().splitlines()]
+        lines = response.read().splitlines()
         show_warnings(response.late_warnings)
+    rows = parse_rows(client, text, lines[:ROWS_SHOWN])
     if not rows and _is_change(text):
         click.echo("Done.")
         return
     if list(rows[0] if rows else ()) == ["explain_key", "explain_value"]:
-        click.echo("\n".join(row["explain_value"] for row in rows))
+        click.echo("\n".join(str(row["explain_value"]) for row in rows))
         return
-    show_table(rows[:ROWS_SHOWN], null_text="NULL")
-    if len(rows) > ROWS_SHOWN:
-        click.secho(f"… and {len(rows) - ROWS_SHOWN:,} more rows. Use --json or --output to get all of them.", dim=True)
+    show_table(rows, null_text="NULL")
+    if len(lines) > ROWS_SHOWN:
+        click.secho(
+            f"… and {len(lines) - ROWS_SHOWN:,} more rows. Use --json or --output to get all of them.", dim=True
+        )
 
 
 def _is_change(text: str) -> bool:

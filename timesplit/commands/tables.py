@@ -9,6 +9,7 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Collection, Mapping, Sequence
+from decimal import Decimal
 from typing import cast
 from unicodedata import east_asian_width
 
@@ -130,7 +131,7 @@ def format_table(
         for name in names
     }
     examples = {name: next((row[name] for row in rows if row.get(name) is not None), None) for name in names}
-    numbers = {name for name in names if isinstance(examples[name], int | float)}
+    numbers = {name for name in names if isinstance(examples[name], int | float | Decimal)}
     widths = {name: max(map(_measure_text, cells)) for name, cells in table.items()}
     omitted: list[str] = []
     if max_width is not None:
@@ -192,11 +193,17 @@ def format_cell(value: object, *, is_time: bool, units_per_ms: int = 1, null_tex
         return null_text
     if isinstance(value, float):
         return f"{value:.0f}" if value.is_integer() and abs(value) < 1e15 else f"{value:.12g}"
+    if isinstance(value, Decimal):
+        return f"{value:f}"
     if is_time and isinstance(value, int):
         return format_timestamp(value, units_per_ms)
-    text = orjson.dumps(value).decode() if isinstance(value, list | dict) else str(value)
+    text = orjson.dumps(value, _to_fragment).decode() if isinstance(value, list | dict) else str(value)
     text = json.dumps(text) if null_text and text == null_text else _escape(text)
     return text if len(text) <= CELL_CHARACTERS_MAX else text[: CELL_CHARACTERS_MAX - 1] + "…"
+
+
+def _to_fragment(value: Decimal) -> orjson.Fragment:
+    return orjson.Fragment(f"{value:f}")
 
 
 def format_text(value: object) -> str:
