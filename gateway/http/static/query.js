@@ -1,9 +1,9 @@
 // The Query screen: runs SQL with the selected time range as $from and $to, and shows the result as a chart and a
 // table.
 
-import { renderWarnings } from "./warnings.js";
+import { renderRejection, renderWarnings } from "./warnings.js";
 import { updateView, view, viewUrl } from "./url_state.js";
-import { LatestRequest, callApi, downloadQuery, fetchRows } from "./api.js";
+import { LatestRequest, callApi, downloadQuery, fetchRows, fetchWithVerdict } from "./api.js";
 import { fitColumn } from "./column_width.js";
 import { confirmAction } from "./confirm.js";
 import { announce, closeMenu, make, render, renderNull } from "./dom.js";
@@ -134,7 +134,7 @@ export function open({ own, tracks, below }, onFail) {
     drawButtons();
     const start = performance.now(), body = { q: text, params: usedParameters(text, bounds()) }, span = Object.keys(body.params).length ? context.span : null;
     try {
-      const found = await fetchRows("/sql", { body, maxRows: MAX_ROWS, signal: current.signal });
+      const found = await fetchWithVerdict((mayReject) => fetchRows("/sql", { body, maxRows: MAX_ROWS, signal: current.signal, mayReject }));
       if (running !== current) return;
       result = { ...found, text, span, readsSelectedTopic: readsSelectedTopic(text), kinds: classifyColumns(found), ms: performance.now() - start, plan: "" };
       draw();
@@ -183,11 +183,14 @@ export function open({ own, tracks, below }, onFail) {
   }
 
   function drawSummary() {
-    const form = (name) => make("a", { href: `/api/v1/sql?${new URLSearchParams({ q: inlineParameters(result.text, bounds()) })}&${downloadQuery(name)}`, download: `answer.${name}` }, name);
+    const notices = result.warnings.filter((message) => message !== result.rejection?.message);
+    // A browser cannot show the error of a download, and the user has seen this one.
+    const override = result.rejection ? "&strict=false" : "";
+    const form = (name) => make("a", { href: `/api/v1/sql?${new URLSearchParams({ q: inlineParameters(result.text, bounds()) })}&${downloadQuery(name)}${override}`, download: `answer.${name}` }, name);
     render(summary, make("h3", {}, result.isTruncated ? `The first ${formatNumber(result.rows.length)} rows` : pluralize(result.rows.length, "row")),
       make("span.quiet", {}, `in ${formatDuration(result.ms)}`), result.plan && make("details.plan", {}, make("summary", {}, "Plan"), make("div.box", {}, make("pre", {}, result.plan))),
       make("details.download.right", {}, make("summary", {}, "Download"), make("div.box", { onclick: closeMenu }, FORMATS.map(form))),
-      renderWarnings(result.warnings.map((message) => ({ message }))));
+      renderRejection(result.rejection), renderWarnings(notices.map((message) => ({ message }))));
   }
 
   return {

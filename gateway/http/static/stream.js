@@ -1,7 +1,7 @@
 // The Stream screen: a chart of one attribute over event time, the event counts, and the records.
 
 import { updateView, view, viewUrl } from "./url_state.js";
-import { LatestRequest, callApi, quoteName } from "./api.js";
+import { LatestRequest, callApi, fetchWithVerdict, quoteName } from "./api.js";
 import { AttributePicker } from "./attributes.js";
 import { makeInteractive, onPoint, pointAt } from "./axis.js";
 import { announce, make, render, replace, select, toggleGroup, whenPointerReleased } from "./dom.js";
@@ -18,7 +18,7 @@ import { formatTimestamp, toTimeParam } from "./time.js";
 import { autoWindow, windowOptions } from "./windows.js";
 import { formatNumber, pluralize } from "./format.js";
 import { toWindows } from "./records.js";
-import { TopicWarnings } from "./warnings.js";
+import { TopicWarnings, renderRejection } from "./warnings.js";
 
 const KINDS = [["band", "band"], ["candles", "candles"], ["lines", "line"]];
 const WINDOWS = { candles: 110, band: 240, lines: 240 }, MAX_POINT_EVENTS = 200, NARROW = 0.45, NO_GROUPING = "-";
@@ -90,7 +90,7 @@ export function open({ own, tracks, below }, onFail) {
   /** Fetch the windows of the plotted values, of all events and of late events. Each is undefined if it is outdated. */
   function fetchWindows(context) {
     const { path, state } = context, { windows, params } = buildQuery(context);
-    const aggregate = (latest, query) => latest.run(`${path} ${query} ${state}`, (signal) => callApi(`${path}/aggregate?${query}`, { signal }));
+    const aggregate = (latest, query) => latest.run(`${path} ${query} ${state}`, (signal) => fetchWithVerdict((mayReject) => callApi(`${path}/aggregate?${query}`, { signal, mayReject })));
     const counts = measurements.length > 0 && aggregate(request, new URLSearchParams({ ...windows, agg: "count", ...filterParams() }));
     const values = aggregate(valuesRequest, new URLSearchParams(params));
     return Promise.all([values, counts || values, fetchLateCounts(context, windows)]);
@@ -151,7 +151,7 @@ export function open({ own, tracks, below }, onFail) {
     return [...values, pluralize(count, "event")].join("  ·  ");
   }
 
-  function draw(context, { rows, valueRows, name, points, isSingle, late }) {
+  function draw(context, { rows, valueRows, name, points, isSingle, late, rejection }) {
     const { axis, watermark, range, bounds } = context, { series, groups, more } = toSeries(context, points, valueRows);
     const kind = isSingle ? "dots" : chartKind(), hasMeans = kind === "band" || kind === "lines";
     const { every } = buildQuery(context).windows, caption = name ? describeChart(kind, name, every) : `events per ${every}`;
@@ -183,7 +183,7 @@ export function open({ own, tracks, below }, onFail) {
     const hint = rows.length ? null : renderHint(context);
     if (hint) render(tracks, make("div.panel.joins", {}, hint));
     else render(tracks, make("div.panel.joins", {}, make("div.line.legend", {}, make("span.aggregate", {}, caption), legend, more > 0 && make("span.quiet", {}, `and ${formatNumber(more)} more`), hasMeans && renderScaleSwitch(series),
-      name && rows.length > 0 && !points.length && make("span.quiet", {}, `None of these events has a value for ${name}.`), readout), charts));
+      name && rows.length > 0 && !points.length && make("span.quiet", {}, `None of these events has a value for ${name}.`), readout), renderRejection(rejection), charts));
     drawn.unsubscribe?.();
     drawn.unsubscribe = onPoint((ms) => {
       readout.textContent = formatReadout(series, rows, name, ms);
@@ -224,7 +224,7 @@ export function open({ own, tracks, below }, onFail) {
         drawn = { renderKey, unsubscribe: drawn?.unsubscribe, count };
         const points = isSingle ? await fetchPoints(context, name) : toPoints(values.rows, name, context.span);
         if (!points) return;
-        draw(context, { rows: response.rows, valueRows: values.rows, name, points, isSingle, late: lateResponse.rows });
+        draw(context, { rows: response.rows, valueRows: values.rows, name, points, isSingle, late: lateResponse.rows, rejection: values.rejection });
       }
       table.show(context, {
         windows: toWindows((view.late ? lateResponse : response).rows, context.span), asOf: (view.late && lateResponse.meta ? lateResponse : response).meta.as_of,

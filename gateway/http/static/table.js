@@ -109,7 +109,7 @@ export class RecordTable {
       this.#newer > 0 && make("button", { type: "button", "data-key": "newer", onclick: () => { this.#newer = 0; this.#rows.scrollToRow(0); this.#drawHeader(); } }, `${pluralize(this.#newer, "newer record")}`),
       !isWritable(topic) ? make("span.right") : make("a.right", { href: viewUrl({ screen: "manage", part: "produce", topic: topic.name }) }, "Produce a record"), tail,
       make("details.download", {}, make("summary", {}, "Download"),
-        make("div.box", { onclick: closeMenu }, FORMATS.map((form) => make("a", { href: `/api/v1${path}/events?${params}&${downloadQuery(form)}`, download: `${topic.name}.${form}` }, form)))));
+        make("div.box", { onclick: closeMenu }, FORMATS.map((form) => make("a", { href: `/api/v1${path}/events?${params}&strict=false&${downloadQuery(form)}`, download: `${topic.name}.${form}` }, form)))));
   }
 
   async #open() {

@@ -11,6 +11,12 @@ function renderWarning({ message, command }) {
   return make("li", {}, command && message.endsWith(command) ? [message.slice(0, -command.length), make("code", {}, command)] : message);
 }
 
+/** Render the error that `fetchWithVerdict` has found, if any, so that nobody takes it for a mere notice. */
+export function renderRejection(rejection) {
+  return Boolean(rejection) && make("div.data-warnings.unreliable", { role: "alert" }, make("b", {}, "This result may be wrong, so other clients get an error."),
+    make("ul", { "aria-label": "data errors" }, renderWarning(rejection)));
+}
+
 export function renderWarnings(warnings) {
   const list = (some) => make("ul", { "aria-label": "data warnings" }, some.map(renderWarning));
   const fold = (some, label) => some.length > 0 && make("details.further", {}, make("summary", {}, label), list(some));
