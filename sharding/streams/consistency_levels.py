@@ -218,6 +218,6 @@ def _make_no_quorum_error(local: LocalTopic, error: ShardingError) -> NotLeaderE
     )
     cause = f"Topic {local.topic.name!r} has no leader, because a majority of its replicas is unreachable ({error})"
     return NotLeaderError(
-        message=f"{cause}. Restart them, or use consistency=eventual to read this replica's data{alternative}."
-        " If they are lost for good, see docs/operations/recovery.md."
+        message=f"{cause}. Restart them, or use consistency=eventual and strict=false to read this replica's"
+        f" data{alternative}. If they are lost for good, see docs/operations/recovery.md."
     )

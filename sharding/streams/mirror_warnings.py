@@ -4,6 +4,7 @@ The topics and materialized views of a standby get the same codes, with their ow
 A view's warnings name no other topic, because its reader may not be allowed to know of that.
 """
 
+import shlex
 from typing import Final
 
 from store.inspection.topic_warnings import TopicWarning, make_warning
@@ -45,7 +46,10 @@ def _warn_about_copy(catalog: Catalog, topic: TopicRecord, now_ms: int, *, is_fi
     problem = catalog.mirror_problems.get(topic.topic_id)
     if problem is not None and (problem.is_copy_in_doubt or not is_final):
         effect = "differ from the primary's" if problem.is_copy_in_doubt else "lack records"
-        message = f"{subject} has stopped, so the result may {effect}. `timesplit standby status` shows the cause."
+        message = (
+            f"{subject} has stopped, so the result may {effect}. `timesplit standby status` shows the cause and its"
+            " remedy. If the primary is lost, take over with `timesplit standby promote --force`."
+        )
         cause = "the standby's copy has stopped"
         return _make_warning(topic, WarningCode.MIRROR_STOPPED, cause, message, affects_result=True)
     if is_final or not _is_behind(catalog, topic, now_ms):
@@ -59,10 +63,11 @@ def _warn_about_mirror(catalog: Catalog, topic: TopicRecord, now_ms: int, *, is_
     problem = catalog.mirror_problems.get(topic.topic_id)
     if problem is not None and (problem.is_copy_in_doubt or not is_final):
         effect = "have records that Kafka no longer has" if problem.is_copy_in_doubt else "lack records"
+        pattern = shlex.quote(topic.name.replace(".", r"\."))
         message = (
             f"The mirror of topic {topic.name!r} has stopped, so the result may {effect}. The mirror reported:"
-            f" {problem.text} This warning ends when `timesplit mirror run` has caught up again, or when the topic is"
-            " promoted."
+            f" {problem.text} This ends when `timesplit mirror run` has caught up again. If the topic in Kafka is gone"
+            f" for good, keep the copy as it is with `timesplit mirror promote --force --topics {pattern} KAFKA`."
         )
         return _make_warning(topic, WarningCode.MIRROR_STOPPED, "the mirror has stopped", message, affects_result=True)
     if is_final or not _is_behind(catalog, topic, now_ms):
@@ -84,7 +89,8 @@ def _warn_about_view(catalog: Catalog, view: TopicRecord, now_ms: int, *, is_fin
         sources = _list_mirrors(catalog, view, has_lookups=False)
         lacks_rows = not is_final and any(source.topic_id in catalog.mirror_problems for source in sources)
         cause = "depends on a mirror that has stopped"
-        message = f"{subject} {cause}{', and may lack newer rows' if lacks_rows else ''}. {_VIEW_ADVICE}"
+        effect = ", and may lack newer rows" if lacks_rows else ""
+        message = f"{subject} {cause}{effect}. {_VIEW_ADVICE} This ends when that mirror has caught up or is promoted."
         return _make_warning(
             view, WarningCode.MIRROR_STOPPED, f"the materialized view {cause}", message, affects_result=lacks_rows
         )

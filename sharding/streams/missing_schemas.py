@@ -3,7 +3,8 @@
 Such a record is indexed and sealed with null attributes, and gets its values when the schema arrives. A final result
 must not change, so a final query that would read such a record waits while the schema is on its way, and otherwise
 fails with SchemaUnavailableError. That includes ids that the registry denies, because it may serve them later. The
-topic setting `schema.ids.skipped` accepts the nulls instead. Other queries succeed and list the ids.
+topic setting `schema.ids.skipped` accepts the nulls instead. Other queries list the ids that it does not accept, for
+which the interface that serves the client fails them (`gateway.strict_mode`).
 
 The built-in registry assigns random ids, so it will not assign one that a stored record already has. An id that it
 lacks is *foreign*: its nulls are final, as they are without a registry (docs/decisions/0041). Its own
@@ -125,7 +126,8 @@ class MissingSchemas:
             passed = found.view.reading.effective_span(span, Complete.WATERMARK)
             if finality is Finality.NEVER or (finality is Finality.IF_PASSED and passed.end_ms < span.end_ms):
                 if (own_id := self._find_built_in_gap(local, found.view, span)) is None:
-                    return replace(found, list_missing_schemas=list_ids)
+                    whole = partial(_capture_final_range, local, found.view, span)
+                    return await self._add_missing_ids(local, found, whole, known, list_ids)
                 await self._wait_for(local, own_id, deadline_s, is_final=False)
                 continue
             final = _capture_final_range(local, found.view, passed)
@@ -136,8 +138,25 @@ class MissingSchemas:
                 if is_skipped(missing_id):
                     missing_id = await self._find_missing_id(local, final, known, is_skipped)
             if missing_id is None:
-                return replace(found, list_missing_schemas=[one for one in list_ids() if is_skipped(one)].copy)
+                settled = [one for one in list_ids() if is_skipped(one)]
+                return await self._add_missing_ids(local, found, lambda final=final: final, known, settled.copy)
             await self._wait_for(local, missing_id, deadline_s)
+
+    async def _add_missing_ids(
+        self,
+        local: LocalTopic,
+        found: ReadableSnapshot,
+        capture_range: Callable[[], _FinalRange],
+        known: Mapping[SchemaId, SchemaKind],
+        list_ids: Callable[[], list[SchemaId]],
+    ) -> ReadableSnapshot:
+        """Make a snapshot list these ids, unless they all belong to events outside the range that it reads."""
+        # The ids are those of whole splits, and one record must not fail the queries of other times.
+        if list_ids():
+            is_accepted = partial(self._is_accepted, local)
+            if await self._find_missing_id(local, capture_range(), known, is_accepted) is None:
+                return found
+        return replace(found, list_missing_schemas=list_ids)
 
     def _find_built_in_gap(self, local: LocalTopic, view: QuerySnapshot, span: TimeRange) -> SchemaId | None:
         """Return a schema of the built-in registry without which events of the snapshot were indexed or sealed."""
@@ -248,16 +267,20 @@ class MissingSchemas:
         def list_ids() -> list[SchemaId]:
             decoded = [source.missing_schemas for source in view.live if isinstance(source, PackSource)]
             others = {*chain(*(split.missing_schemas for split in splits))}
-            return sort_schema_ids({*indexed, *chain(*decoded), *(one for one in others if not can_read(one))})[
-                :LISTED_MAX
-            ]
+            ids = {*indexed, *chain(*decoded), *(one for one in others if not can_read(one))}
+            return sort_schema_ids({one for one in ids if not self._is_accepted(local, one)})[:LISTED_MAX]
 
         return list_ids
 
-    def _is_skipped(self, local: LocalTopic, schema_id: SchemaId) -> bool:
+    def _is_accepted(self, local: LocalTopic, schema_id: SchemaId) -> bool:
+        """Return whether the topic's setting `schema.ids.skipped` accepts null attributes for this id."""
         skipped = local.topic.skipped_schemas
-        is_denial_final = SKIP_DENIED in skipped or (isinstance(schema_id, int) and schema_id not in ASSIGNED_IDS)
-        return str(schema_id) in skipped or (is_denial_final and self._lookup.is_denied(schema_id))
+        return str(schema_id) in skipped or (SKIP_DENIED in skipped and self._lookup.is_denied(schema_id))
+
+    def _is_skipped(self, local: LocalTopic, schema_id: SchemaId) -> bool:
+        """Return whether a final query does not wait for this id."""
+        is_impossible = isinstance(schema_id, int) and schema_id not in ASSIGNED_IDS
+        return self._is_accepted(local, schema_id) or (is_impossible and self._lookup.is_denied(schema_id))
 
     def _is_stale(self, local: LocalTopic) -> bool:
         """Return whether the live index has null attributes that could be decoded now."""

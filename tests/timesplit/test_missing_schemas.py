@@ -1,9 +1,10 @@
-"""Every API rejects a final query while a writer schema is missing, and marks the other results."""
+"""Every API rejects a final query while a writer schema is missing, and the others unless they accept nulls."""
 
 import json
 import urllib.error
 import urllib.request
 from contextlib import suppress
+from functools import partial
 from urllib.parse import quote
 
 import confluent_kafka
@@ -17,7 +18,7 @@ from tests.support.registry_fixtures import avro
 from tests.support.schema_registry import Registered, local_registry
 from tests.support.server_process import NodeProcess
 from timesplit.config.settings import Settings
-from timesplit.errors import DataWarning, SchemaUnavailableError
+from timesplit.errors import DataWarning, SchemaUnavailableError, UnreliableResultError
 
 T0 = 1_767_605_400_000
 TRADE = {"type": "record", "name": "Trade", "fields": [{"name": "qty", "type": "long"}]}
@@ -34,9 +35,11 @@ def check_database(database):
     ):
         with pytest.raises(SchemaUnavailableError, match="schema 7"):
             query()
-    for query in (lambda: database.events("t"), lambda: database.sql(OPEN_SQL)):
+    for query in (partial(database.events, "t"), partial(database.sql, OPEN_SQL)):
+        with pytest.raises(UnreliableResultError, match=r"\(7\)"):
+            query()
         with pytest.warns(DataWarning, match="schema ids: 7"):
-            table = query()
+            table = query(strict=False)
         assert b"missing_schemas=7" in table.schema.metadata[b"consistency"]
     assert database.sql(FINAL_SQL.replace("sum(qty)", "count(*)")).to_pylist() == [{"total": 1}]
 
@@ -55,7 +58,8 @@ def check_flight(node):
     with pf.FlightClient(f"grpc://{address}") as client:
 
         def query(text):
-            return client.do_get(pf.Ticket(encode_query(text))).read_all()
+            options = pf.FlightCallOptions(headers=[(b"strict", b"false")])
+            return client.do_get(pf.Ticket(encode_query(text)), options).read_all()
 
         with pytest.raises(pf.FlightUnavailableError, match="schema 7"):
             query(FINAL_SQL)
@@ -74,7 +78,9 @@ def test_no_api_returns_a_final_null_during_a_registry_outage(tmp_path):
             assert producer.flush(30) == 0
             producer.close()
             node.post_json(f"/api/v1/topics/t/splits/seal?watermark={T0 + 5_000}", {})
-            listed = node.get_json(f"/api/v1/topics/t/aggregate?agg={quote('sum(qty)')}")["meta"]["consistency"]
+            listed = node.get_json(f"/api/v1/topics/t/aggregate?strict=false&agg={quote('sum(qty)')}")["meta"][
+                "consistency"
+            ]
             assert listed["missing_schemas"] == [7]
             with timesplit.connect(f"http://{node.http}") as database:
                 check_database(database)

@@ -188,7 +188,7 @@ async def test_a_record_with_a_wrong_id_can_be_skipped_or_deleted(tmp_path, is_s
             await node.node.topic_admin.set_topic_configs("trades", {"schema.ids.skipped": "all"})
         for skipped in ("12, 57", "denied"):
             await node.node.topic_admin.set_topic_configs("trades", {"schema.ids.skipped": skipped})
-            assert await total(trades) == (3, [57])
+            assert await total(trades) == (3, [])
         await node.node.topic_admin.set_topic_configs("trades", {"schema.ids.skipped": "12"})
         command = r"timesplit topics alter trades --config schema\.ids\.skipped=12,57"
         with pytest.raises(SchemaUnavailableError, match=command):
