@@ -54,7 +54,7 @@ class ResultPolicy(NamedTuple):
         for warning in warnings:
             is_error = warning.affects_result if self.strict else fails_by_default(warning)
             if is_error:
-                message = add_override(warning.message, self.override)
+                message = add_override(_explain(warning), self.override)
                 raise UnreliableResultError(message, warning.topic, warning.command, warning.code)
 
     def check_metadata(self, meta: ResultMetadata) -> None:
@@ -79,7 +79,8 @@ class ResultPolicy(NamedTuple):
         if freshness.missing_schemas:
             message = (
                 f"Some writer schemas are unavailable ({_list_gaps(freshness.missing_schemas)}), so their records"
-                " cannot be decoded. Retry when the schema registry is back."
+                " cannot be decoded. Retry when the schema registry serves them. To accept null attributes instead,"
+                " add these ids to the topic's setting schema.ids.skipped."
             )
             code = WarningCode.MISSING_WRITER_SCHEMAS.text
             raise UnreliableResultError(add_override(message, self.override), code=code)
@@ -93,6 +94,14 @@ class ResultPolicy(NamedTuple):
                     " when their nodes are back."
                 )
                 raise UnreliableResultError(add_override(message, self.override))
+
+
+def _explain(warning: TopicWarning) -> str:
+    """Return a warning's message, and how to see its example. No fault of a value fails a query of `_value`."""
+    if warning.offset < 0:
+        return warning.message
+    condition = f"_partition = {warning.partition} and _offset = {warning.offset}"
+    return f"{warning.message}\nTo see that record, select _value where {condition}."
 
 
 def _list_gaps(gaps: Sequence[int | str]) -> str:

@@ -7,7 +7,7 @@ guessed attribute.
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
 from sharding.api.consistency import Consistency, Finality
 from sharding.api.node import NodeApi
@@ -21,13 +21,15 @@ from sharding.api.streams import (
 )
 from sharding.services.stream_access import open_stream
 from sharding.streams.stream import list_named_columns
-from store.model.events import TimeRange
-from store.model.queries import AggregateQuery, EventsQuery, Fill
+from store.model.events import ALL_TIME, TimeRange
+from store.model.queries import RECORD_COLUMNS, AggregateQuery, Complete, EventsQuery, Fill, Function, Order
 
 from .checks.checklist import run_checks
 from .checks.reads import DeferredSnapshot, ReadDescription, list_deciding_columns
 from .checks.view_spans import narrow_view_span
 from .checks.widening import AttributeWidener
+
+_ORDERED_FUNCTIONS: Final = frozenset((Function.FIRST, Function.LAST, Function.OHLC))
 
 
 class EventQueryService:
@@ -117,7 +119,21 @@ class CheckedStream:
             warnings = await run_checks(self.node, read)
         finally:
             snapshot.release()
+        if warnings and not _depends_on_event_time(query, read.span):
+            warnings = [warning.to_advice() if warning.problem == "event_time" else warning for warning in warnings]
         return replace(meta, warnings=warnings) if warnings else meta
+
+
+def _depends_on_event_time(query: AggregateQuery | EventsQuery, span: TimeRange) -> bool:
+    """Return whether wrong timestamps would make a result wrong. The mere order of raw records does not count."""
+    columns = list_named_columns(query)
+    if columns is None or "_ts" in columns or span != ALL_TIME or query.complete is Complete.WATERMARK:
+        return True
+    if isinstance(query, AggregateQuery):
+        has_windows = query.every_ms is not None or query.every_months is not None
+        return has_windows or any(measure.function in _ORDERED_FUNCTIONS for measure in query.measures)
+    is_sorted_by_time = query.order is not Order.ARRIVAL
+    return bool(query.newest_by) or (is_sorted_by_time and not RECORD_COLUMNS.issuperset(columns))
 
 
 async def _close_events(result: EventsResult) -> None:

@@ -131,11 +131,8 @@ def add_override(message: str, override: str) -> str:
 
     That has a line of its own, because the message may end with a command that the user will copy.
     """
-    return f"{remove_override(message)}{_OVERRIDE_PREFIX}{override}."
-
-
-def remove_override(message: str) -> str:
-    return message.partition(_OVERRIDE_PREFIX)[0]
+    cause = message.partition(_OVERRIDE_PREFIX)[0]
+    return f"{cause}{_OVERRIDE_PREFIX}{override}."
 
 
 class QueryTooLargeError(StoreError):

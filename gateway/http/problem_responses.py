@@ -44,7 +44,7 @@ def error_response(error: Exception, *, status: int | None = None, **extensions:
     if isinstance(error, sharding.IndexingError):
         extensions["is_indexing"] = True
     if isinstance(error, UnreliableResultError) and error.code is not None:
-        extensions["code"] = error.code
+        extensions |= {"code": error.code, "topic": error.topic, "command": error.command}
     return problem_response(status or problem.status, problem.title, str(error) or problem.title, **extensions)
 
 

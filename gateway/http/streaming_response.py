@@ -28,6 +28,7 @@ from starlette.types import Message, Receive, Scope, Send
 
 from oscompat.pinned_paths import get_logger
 from raft.tasks import start_task
+from store.errors import UnreliableResultError
 from store.inspection.topic_warnings import TopicWarning, omit_reported
 
 from .admission import AdmissionTicket
@@ -215,7 +216,8 @@ class _DisconnectScope:
 class ResponseResources:
     """The resources to release when a response ends, whether it succeeds or fails.
 
-    With `reports_errors`, an error after the status is written to the body before the connection is aborted.
+    With `reports_errors`, an error after the status is written to the body before the connection is aborted. An
+    UnreliableResultError always is, because its remedy is for the client.
     """
 
     ticket: AdmissionTicket
@@ -277,7 +279,8 @@ class StreamedResponse(Response):
                 if chunk:
                     await self._send_chunk(send, chunk)
         except Exception as error:
-            if self._resources.reports_errors and not isinstance(error, TimeoutError):
+            reports_errors = self._resources.reports_errors or isinstance(error, UnreliableResultError)
+            if reports_errors and not isinstance(error, TimeoutError):
                 await self._report(send, error)
             raise
         warnings = [warning.message for warning in self._list_late_warnings()]

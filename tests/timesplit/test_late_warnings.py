@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import aclosing, asynccontextmanager
+from http.client import IncompleteRead
 from urllib.parse import urlencode
 from urllib.request import Request, urlopen
 
@@ -28,11 +29,8 @@ from tests.query.sql.sources.fields.test_resolver import Topics, open_topics
 from tests.support.fake_node import FakeNode
 from tests.support.flight_listener import flight_listener
 from tests.support.postgres_listener import postgres_listener
-from tests.support.server_process import NodeProcess
 from tests.support.tiers import sampled
 from timesplit import Record
-from timesplit.clients.node_address import NodeTarget
-from timesplit.clients.node_client import NodeClient
 from timesplit.commands.query import command as query_command
 from timesplit.errors import DataWarning, UnreliableResultError
 
@@ -63,9 +61,9 @@ async def serve_postgres(tmp_path):
 
 
 @asynccontextmanager
-async def serve_http(tmp_path):
+async def serve_http(tmp_path, values=VALUES):
     async with open_topics(tmp_path) as topics:
-        await topics.produce("long", VALUES)
+        await topics.produce("long", values)
         listening = listen("127.0.0.1", 0)
         address = f"127.0.0.1:{listening.getsockname()[1]}"
         app = build_app(FakeNode(), is_ready=bool, render_metrics=bytes, now_ms=int, sql_service=topics.sql)
@@ -230,11 +228,17 @@ async def test_the_command_prints_the_warning_for_every_output(tmp_path, is_comp
         assert len((tmp_path / "result.csv").read_text().splitlines()) == 1 + ROW_COUNT
 
 
-async def test_the_command_reports_infinity_in_a_late_row(tmp_path):
-    async with serve_http(tmp_path) as address:
-        text = f"SELECT if(range < {LEADING_ROWS}, 0, 'inf'::DOUBLE) AS x FROM range({LEADING_ROWS + 1})"
-        found = await asyncio.to_thread(CliRunner().invoke, query_command, [text, "--json", "--http", address])
-        assert (found.exit_code, found.stderr.count("1 value in the column 'x'")) == (0, 1)
+@pytest.mark.usefixtures("late_fault")
+async def test_a_changed_producer_fails_a_result_by_default_after_its_first_rows(tmp_path):
+    values = [*VALUES, *[b"\xff"] * 10]
+    async with serve_http(tmp_path, values) as address:
+        with pytest.raises(IncompleteRead) as aborted:
+            await asyncio.to_thread(fetch_body, address, "csv")
+        *rows, _, error = aborted.value.partial.splitlines()
+        assert 1 < len(rows) <= 1 + LEADING_ROWS
+        assert json.loads(error.removeprefix(b"ERROR: "))["code"] == "unreadable_value"
+        with pytest.raises(UnreliableResultError, match="strict=False"):
+            await asyncio.to_thread(timesplit.connect(address).sql, QUERY)
 
 
 def check_database(database):
@@ -279,19 +283,3 @@ async def test_a_flight_has_the_warnings_before_their_rows(tmp_path):
         assert len(await served.rows(QUERY)) == ROW_COUNT
         with pytest.raises(adbc.Error, match="unreadable"):
             await served.rows(QUERY, strict="true")
-
-
-@pytest.mark.evidence
-def test_the_aggregates_of_a_topic_report_infinity_in_a_late_row(tmp_path):
-    rows = [{"g": group, "x": 1e308} for group in [*range(LEADING_ROWS + 1), LEADING_ROWS]]
-    node = NodeProcess(tmp_path / "data").start()
-    try:
-        database = timesplit.connect(node.http)
-        database.create_topic("large", schema={"g": "long", "x": "double"})
-        database.insert("large", rows)
-        query = {"by": "g", "agg": "sum(x)", "format": "jsonl"}
-        with NodeClient(NodeTarget(node.http)).stream("/topics/large/aggregate", query) as response:
-            assert response.read().count(b"\n") == LEADING_ROWS + 1
-        assert ["1 value" in message for message in response.late_warnings] == [True]
-    finally:
-        node.stop()

@@ -189,14 +189,6 @@ async def test_a_time_zone_is_not_ignored(node):
         await connection.close()
 
 
-@pytest.mark.parametrize("row", [0, 99_999])
-def test_infinity_fails_json_wherever_it_is_in_the_stream(node, row):
-    text = f"SELECT 1 / (range - {row}) AS ratio FROM range(100000)"
-    with pytest.raises(RuntimeError, match=r"UNRELIABLE_RESULT.*ratio"):
-        run_command(node, "query", text, "--json")
-    assert len(timesplit.connect(node.http).sql(text)) == 100_000
-
-
 def test_a_follower_stops_before_a_faulty_event_and_not_for_an_older_one(node):
     fill(database := timesplit.connect(node.http), "followed")
     url = f"http://{node.http}/api/v1/topics/followed/events?follow=true&columns=qty"
@@ -206,7 +198,7 @@ def test_a_follower_stops_before_a_faulty_event_and_not_for_an_older_one(node):
         database.insert("followed", {"qty": 3.5})
         with pytest.raises(IncompleteRead) as aborted:
             response.read()
-        assert not aborted.value.partial.strip()
+        assert aborted.value.partial.strip().startswith(b"ERROR: ")
     with pytest.raises(urllib.error.HTTPError, match="400") as rejected:
         urllib.request.urlopen(f"{url}&after={response.headers['X-As-Of']}", timeout=60)
     rejected.value.close()

@@ -89,7 +89,7 @@ class NodeClient:
         return cast("Row", found)
 
     def without_strict_mode(self) -> Self:
-        """Return a client that copies records, whatever the warnings about them are."""
+        """Return a client that reads or counts records, whatever the warnings about them are."""
         client = copy(self)
         client._client = self._client.with_header("X-Strict", "false")  # noqa: SLF001 - an instance of this class
         return client

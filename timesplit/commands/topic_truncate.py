@@ -134,7 +134,8 @@ def _count_unstable_offsets(kafka: "KafkaCluster", topic: str, ends: Mapping[int
 
 
 def _count_events(client: NodeClient, topic: str) -> int:
-    found = client.request_object("GET", make_path("topics", topic, "aggregate"), query={"format": "json"})
+    path = make_path("topics", topic, "aggregate")
+    found = client.without_strict_mode().request_object("GET", path, query={"format": "json"})
     return sum(cast("int", row["count"]) for row in get_rows(found, "rows"))
 
 
@@ -221,7 +222,7 @@ def _verify_consumers(kafka: "KafkaCluster", topic: str, ends: Mapping[int, int]
 def _verify_queries(client: NodeClient, topic: str, ends: Mapping[int, int]) -> None:
     """Check that a query of the whole stream finds only records that were written after the count."""
     query = {"format": "jsonl", "columns": "_partition,_offset"}
-    with client.stream(make_path("topics", topic, "events"), query) as response:
+    with client.without_strict_mode().stream(make_path("topics", topic, "events"), query) as response:
         unfinished = b""
         for chunk in response.iter_chunks():
             *lines, unfinished = (unfinished + chunk).split(b"\n")

@@ -4,6 +4,7 @@ A `timesplit` command cannot reach an embedded database, and by default it may r
 The hints depend on the text of an error, because a connection receives nothing else.
 """
 
+import re
 import shlex
 from collections.abc import Generator
 from contextlib import contextmanager
@@ -48,9 +49,9 @@ def replace_commands(message: str, topic: str, command: str | None) -> str:
     """Replace the commands in a warning's message with calls, as far as `Database` has methods for them."""
     if command is not None and (call := _to_alter_call(topic, command)) is not None:
         return message.replace(command, call)
-    if message.endswith(propose := topics_command("propose", topic)):
-        return f"{message.removesuffix(propose)}database.propose({topic!r})"
-    return message
+    # The message of an error has further lines.
+    propose = re.compile(f"{re.escape(topics_command('propose', topic))}$", re.MULTILINE)
+    return propose.sub(lambda _: f"database.propose({topic!r})", message)
 
 
 def _to_alter_call(topic: str, command: str) -> str | None:

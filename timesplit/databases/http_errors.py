@@ -8,7 +8,7 @@ from store.errors import UnreliableResultError, add_override
 
 from ..clients.http_api import ProblemError
 from ..errors import LoginError, NodeRefusedError
-from .hints import OVERRIDE
+from .hints import OVERRIDE, replace_commands
 
 # Starlette's title for a path that matches no route, which here means that the topic name is impossible.
 NO_SUCH_PATH = "NOT_FOUND"
@@ -23,7 +23,12 @@ def to_exception(rejection: ProblemError, *preferred: type[Exception]) -> Except
     candidates = [kind for kind, problem in PROBLEMS if problem == ProblemKind(rejection.status, rejection.title)]
     kinds = [kind for kind in preferred if kind in candidates] or candidates
     if kinds == [UnreliableResultError]:
-        code = rejection.problem.get("code")
-        message = add_override(rejection.detail, OVERRIDE)
-        return UnreliableResultError(message, code=code if isinstance(code, str) else None)
+        return _to_unreliable_result(rejection)
     return kinds[0](rejection.detail) if len(kinds) == 1 else NodeRefusedError(str(rejection))
+
+
+def _to_unreliable_result(rejection: ProblemError) -> UnreliableResultError:
+    texts = {name: value for name, value in rejection.problem.items() if isinstance(value, str)}
+    topic, command = texts.get("topic", ""), texts.get("command")
+    message = add_override(replace_commands(rejection.detail, topic, command), OVERRIDE)
+    return UnreliableResultError(message, topic, command, texts.get("code"))

@@ -600,7 +600,7 @@ def test_the_completeness_level_reaches_the_node_and_is_reported_in_the_response
 def test_missing_partitions_are_all_in_the_body_and_the_first_hundred_in_the_header() -> None:
     api = ApiHarness()
     api.stream.freshness = Freshness(level=ConsistencyLevel.EVENTUAL, missing_partitions=range(500))
-    response = get(f"{API}/topics/t/aggregate", "consistency=eventual", api)
+    response = get(f"{API}/topics/t/aggregate", "consistency=eventual&strict=false", api)
     assert response.json()["meta"]["consistency"]["missing_partitions"] == [*range(500)]
     assert response.headers["x-consistency"] == f"eventual; missing_partitions={','.join(map(str, range(100)))},..."
 

@@ -119,7 +119,7 @@ def test_a_lost_shard_of_two_replicas_is_readable_and_recovers_once_its_torn_tai
     site.start()
     poll(lambda: "lost_shard" in site.list_reasons(), "the shard is lost")
     saved = tmp_path / "saved.jsonl"
-    options = "--consistency", "eventual", "--columns", "_offset,_key,n", "--output", saved
+    options = "--consistency", "eventual", "--no-strict", "--columns", "_offset,_key,n", "--output", saved
     run("events", "pair", *options, "--http", survivor.http)
     rows = [json.loads(line) for line in saved.read_text().splitlines()]
     assert rows == [{"_offset": at, "_key": f"key-{at}", "n": at} for at in site.model["pair"]]

@@ -41,7 +41,7 @@ def connect(api, monkeypatch):
 def test_latest_accepts_a_consistency_level_and_names_the_missing_partitions(alone, monkeypatch):
     connect(api := ApiHarness(), monkeypatch)
     api.stream.freshness = Freshness(level=ConsistencyLevel.EVENTUAL, incomplete_splits=[1], missing_partitions=[0, 6])
-    result = alone("latest", "t", "--by", "_key", "--consistency", "eventual", "--json")
+    result = alone("latest", "t", "--by", "_key", "--consistency", "eventual", "--no-strict", "--json")
     assert (result.code, api.stream.levels[-1].level) == (0, ConsistencyLevel.EVENTUAL)
     assert result.err.splitlines()[-1].endswith(": 0,6")
 

@@ -8,7 +8,6 @@ import psycopg
 import pytest
 
 import timesplit
-from store.errors import remove_override
 from tests.support.server_process import NodeProcess
 from tests.support.sql_clients import get_address, run_command
 from timesplit import Record
@@ -49,7 +48,7 @@ class User:
             self.query(statement)
         error = raised.value.diag
         assert error.message_hint == f"Warning code: {code}", error.message_primary
-        return remove_override(error.message_primary)
+        return re.split(r"\nTo (?:see that record|get the result anyway)", error.message_primary)[0]
 
     def follow(self, message: str) -> str:
         """Run the first `timesplit` command in a message as it is printed, and return its output."""
