@@ -60,10 +60,9 @@ def propose_nested(
         if name in flat or field.path in times or facts.kinds <= {CellKind.CONTAINER}:
             continue
         chosen = field
-        is_lenient_text = field.kind is AttributeType.STRING and field.is_lenient
-        if field.kind is AttributeType.JSON or (is_lenient_text and len(facts.kinds) > 1):
+        has_several_types = len(facts.kinds) > 1 and not facts.has_only_strings
+        if field.kind is AttributeType.JSON or (field.kind is AttributeType.STRING and has_several_types):
             chosen = fit_known_numbers(field.path, facts) if name in options.mixed else None
-            chosen = chosen and replace(chosen, is_lenient=True)
         elif options.is_local and field.kind is AttributeType.TIMESTAMP and stated is None:
             # Nested times are stored without the local offset, so a timestamp attribute would read them as UTC.
             chosen = replace(field, kind=AttributeType.STRING, unit=None)

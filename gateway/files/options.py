@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from store.decoding.stated_types import NUMBERS
 from store.model.field_paths import RecordPart
 from store.model.fields import AttributeType, TimeUnit
 from store.model.schema import Schema
@@ -63,8 +64,8 @@ class ReadOptions:
 def required_types(schema: Schema | None) -> dict[str, AttributeType]:
     """Return the type that a schema requires of each top-level member of a value, which is a column of a file.
 
-    Lenient, logical and json attributes accept several types, so they require none. TIMESTAMP_NS stands for every
-    timestamp whose numbers are not milliseconds.
+    Logical and json attributes accept several types, so they require none. TIMESTAMP_NS stands for every timestamp
+    whose numbers are not milliseconds.
     """
     if schema is None:
         return {}
@@ -76,13 +77,15 @@ def required_types(schema: Schema | None) -> dict[str, AttributeType]:
             continue
         if source.unit not in {None, TimeUnit.ms}:
             types[name] = AttributeType.TIMESTAMP_NS
-        elif not source.is_lenient and source.kind is not AttributeType.JSON:
+        elif source.kind is not AttributeType.JSON:
             types.setdefault(name, source.kind)
-    return types
+    # A long would reject the fractions that the double reads, and a double would round the digits of the long.
+    read_twice = {name for name, kinds in list_stored_types(schema).items() if NUMBERS.issubset(kinds)}
+    return {name: kind for name, kind in types.items() if not (name in read_twice and kind in NUMBERS)}
 
 
 def list_stored_types(schema: Schema | None) -> dict[str, list[AttributeType]]:
-    """Return the types of the attributes that read each column of a file, including the lenient ones."""
+    """Return the types of all attributes that read each column of a file."""
     if schema is None:
         return {}
     types: dict[str, list[AttributeType]] = {}

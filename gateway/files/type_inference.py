@@ -25,6 +25,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from query.time_json import format_timestamps
+from store.decoding.content_columns import ContentReader
+from store.decoding.markers import is_marker
 from store.encoding.float32 import widen_float32_column
 from store.inspection.column_facts import CellKind, ColumnFacts
 from store.inspection.column_types import QuotedNumbers, TypeRules, choose_declaration, is_text_for_numbers
@@ -32,7 +34,7 @@ from store.inspection.documents import parse_number
 from store.inspection.field_inference import has_label_name
 from store.model.declarations import Declaration
 from store.model.field_paths import FieldPath
-from store.model.fields import AttributeType, TimeUnit
+from store.model.fields import AttributeType, Field, TimeUnit
 from store.model.timestamps import parse_timestamp_ms
 
 from .arrow_facts import add_cells, add_number_texts, add_time_texts
@@ -75,7 +77,7 @@ _KINDS: Final = {
     AttributeType.BOOLEAN: (ValueKind.BOOLEAN,),
     AttributeType.STRING: (),
 }
-_TEXT_RULES: Final = TypeRules(gaps_explain_points=True, large_integers_are_text=True, can_write_text=True)
+_TEXT_RULES: Final = TypeRules(gaps_explain_points=True, large_integers_are_text=True)
 _TYPED_RULES: Final = TypeRules(gaps_explain_points=True, quoted_numbers=QuotedNumbers.UNLESS_SORTABLE)
 _CELL_KINDS: Final = {
     ValueKind.NUMBER: CellKind.NUMBER,
@@ -720,6 +722,9 @@ class TypedColumn:
         # The facts of the strings for as long as all of them may be quantities.
         may_be_quantity = may_quote_numbers and hints.kind is None and not has_label_name(FieldPath((name,)))
         self._quoted = ColumnFacts() if may_be_quantity else None
+        self._has_only_markers = True
+        # The first row with a string that the declared type cannot convert.
+        self._unread_row: int | None = None
         self._has_gap = False
         self._has_only_dates = True
         self._has_time_type = False
@@ -752,6 +757,7 @@ class TypedColumn:
         elif kind is AttributeType.STRING:
             self._texts.observe(cells.cast(pa.string()), first_row)
             self._observe_quoted(cells.drop_null())
+            self._observe_unread(cells, first_row)
         elif kind is _TIMESTAMP:
             self._has_only_dates = self._has_only_dates and _has_only_dates(_to_microseconds(cells))
             self.may_lack_times |= _has_pre_epoch(_to_microseconds(cells))
@@ -760,13 +766,22 @@ class TypedColumn:
             cells.to_pylist()
 
     def _observe_quoted(self, texts: pa.Array) -> None:
-        if self._quoted is None:
+        if self._quoted is None and not self._has_only_markers:
             return
         for text in texts.unique().to_pylist():
-            if parse_number(text) is None:
+            if is_marker(text):
+                continue
+            self._has_only_markers = False
+            if self._quoted is None or parse_number(text) is None:
                 self._quoted = None
                 return
             self._quoted.add_exact_value(text)
+
+    def _observe_unread(self, texts: pa.Array, first_row: int) -> None:
+        if self._declared is None or self._declared.is_text or self._unread_row is not None:
+            return
+        if (at := pc.index(_are_read(self._declared, texts), False).as_py()) >= 0:
+            self._unread_row = first_row + at
 
     def conventions(self) -> dict[str, str]:
         return self._texts.conventions()
@@ -778,6 +793,8 @@ class TypedColumn:
         self.facts.has_gap = self._has_gap
         if self.facts.kinds == {CellKind.TEXT}:
             self._finalize_strings(conventions)
+        elif self._has_only_markers:
+            del self.facts.counts[CellKind.TEXT]
         # A column with several kinds of values gets no attribute. SQL still reads it as an undeclared field.
         has_one_kind = len(self.facts.kinds) == 1 and CellKind.CONTAINER not in self.facts.kinds
         self.declaration = choose_declaration(self.facts, _TYPED_RULES) if has_one_kind else None
@@ -798,7 +815,7 @@ class TypedColumn:
                 raise
         if self._texts.has_times and self._texts.is_rfc3339:
             self.facts = self._texts.facts
-        elif self._quoted is not None:
+        elif self._quoted is not None and not self._has_only_markers:
             self.facts = self._quoted
 
     def _check_declared(self, declared: AttributeType) -> None:
@@ -809,9 +826,11 @@ class TypedColumn:
             _LONG: {_LONG, _DOUBLE} if self._numbers.is_long else {_LONG},
             _DOUBLE: {_LONG, _DOUBLE},
             _TIMESTAMP: {_TIMESTAMP, _LONG, AttributeType.STRING if self.kind is _TIMESTAMP else _TIMESTAMP},
+            AttributeType.STRING: {AttributeType.STRING, _LONG, _DOUBLE, AttributeType.BOOLEAN},
         }
-        for kind, row in self._first_rows.items():
-            if kind not in fitting.get(declared, {declared}):
+        for kind, first_row in self._first_rows.items():
+            row = self._unread_row if kind is AttributeType.STRING else first_row
+            if row is not None and kind not in fitting.get(declared, {declared}):
                 found = "a list or an object" if kind is None else f"a {kind}"
                 fits = partial(_fit_declared, declared, fitting.get(declared, {declared}))
                 self.broken_rule = CellRule(fits, f"does not have the type {declared} of the topic's attribute")
@@ -931,9 +950,16 @@ def _fit_declared(declared: AttributeType, fitting: Collection[AttributeType | N
     kind = to_attribute_type(cells.type)
     if declared is _LONG and kind in {_LONG, _DOUBLE}:
         return _are_long(cells)
-    if declared is _TIMESTAMP and kind is AttributeType.STRING:
-        return pa.array([parse_timestamp_ms(text or "") is not None for text in cells.to_pylist()], pa.bool_())
+    if kind is AttributeType.STRING:
+        return _are_read(declared, cells)
     return pa.repeat(kind in fitting or (declared in {_LONG, _DOUBLE} and pa.types.is_duration(cells.type)), len(cells))
+
+
+def _are_read(declared: AttributeType, texts: pa.Array) -> pa.Array:
+    """Return which strings an attribute converts, or takes for a missing value."""
+    reader = ContentReader([Field(declared, FieldPath((0,)))])
+    (is_mistyped,) = reader.read([texts.to_pylist()]).is_mistyped
+    return pa.repeat(True, len(texts)) if is_mistyped is None else pa.array(~is_mistyped)
 
 
 def _are_long(numbers: pa.Array) -> pa.Array:

@@ -31,7 +31,7 @@ class TopicAnswer(msgspec.Struct):
     """A topic. `offsets` has the log start and end of each partition, or null if none of its replicas responds.
 
     `declarations` is the schema, and `bindings` has the full text of those with `logical` or a binding (`of`). `schema`
-    omits paths, `lenient` and units. Only a topic with `deduplicate.ms` has `deduplication`. Only a topic that
+    omits paths and units. Only a topic with `deduplicate.ms` has `deduplication`. Only a topic that
     grows when nodes join has `wanted_replication_factor`.
     """
 

@@ -30,7 +30,7 @@ from .registry_framing import MISSING_SCHEMAS_MAX
 from .schema_cache import NO_SCHEMAS, MissingCheck, SchemaCache, SchemaId
 
 # Incremented when decoding changes. Values that an older decoder left null in runs are then decoded again.
-DECODER_VERSION: Final = 2
+DECODER_VERSION: Final = 3
 
 
 class DecodedAttributes(NamedTuple):

@@ -1,6 +1,6 @@
 """Reads each record's event time, in milliseconds, from a field of its value, key or headers.
 
-The field is decoded as a lenient timestamp attribute, so it accepts the same text, quoted numbers and logical types. A
+The field is decoded as a timestamp attribute, so it accepts the same text, quoted numbers and logical types. A
 declared unit takes one attribute. Otherwise the field is decoded twice, as milliseconds and as seconds. The two agree
 only for a value that states its own unit, such as text. For any other number, its digits select the unit
 (`store.model.time_formats`).
@@ -63,7 +63,7 @@ class EventTimeReader:
         self._format = time_format
         self._registered = registered
         units = [time_format] if time_format in UNITS_PER_SECOND else [TimeFormat.MILLISECONDS, TimeFormat.SECONDS]
-        self._schema = Schema.of({f"in_{unit}": f"timestamp({unit}) from {path.text} lenient" for unit in units})
+        self._schema = Schema.of({f"in_{unit}": f"timestamp({unit}) from {path.text}" for unit in units})
         self._schema = self._schema.with_lines(is_read=reads_lines)
         self.reads_point_times = reads_lines and path == FieldPath(("time",)) and time_format is TimeFormat.NANOSECONDS
         self._json_reader = None

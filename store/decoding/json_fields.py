@@ -40,7 +40,7 @@ from ..model.byte_spans import Spans
 from ..model.dictionaries import DICTIONARY_SIZE_MAX, StringTable, make_table
 from ..model.fields import AttributeType, Field
 from .connect_types import ENVELOPE_PAYLOAD, ENVELOPE_SCHEMA
-from .faults import Reading, toggle_envelope
+from .faults import toggle_envelope
 from .markers import MARKERS
 from .path_tree import PathNode, Steps, build_path_tree
 from .python_json_fields import CELL_DTYPES, PythonFieldFinder, build_column, timestamp_scale
@@ -91,7 +91,7 @@ class JsonFieldReader:
         """Decode JSON values, or with `binary` (`store.decoding.compiled_plans.BinaryRows`), Avro and Protobuf."""
         dictionaries = (self._sharing or self).prepare_dictionaries() if self._has_text else self._dictionaries
         if (compiled := kernel.compiled) is None:
-            return self._drop_converted(self._read_in_python(values, dictionaries))
+            return self._read_in_python(values, dictionaries)
         if self._plan is None:
             self._plan = compiled.plan_fields(*_describe_fields(self._fields), MARKERS)
         cells = np.empty((len(self._fields), len(values.starts)), np.int64)
@@ -108,16 +108,6 @@ class JsonFieldReader:
             strings = dictionaries[number]
             found.columns.append(Column(_convert_cells(cells[number], self._fields[number].kind), is_null, strings))
             found.is_mistyped.append(None if mistyped is None else np.frombuffer(mistyped, np.bool_))
-        return self._drop_converted(found)
-
-    def _drop_converted(self, found: FieldColumns) -> FieldColumns:
-        for number, codes in found.readings.items():
-            if not self._fields[number].is_lenient and (mask := codes == Reading.CONVERTED).any():
-                column, is_mistyped = found.columns[number], found.is_mistyped[number]
-                column.values[mask] = codes[mask] = 0
-                is_null = mask if column.is_null is None else mask | column.is_null
-                found.columns[number] = Column(column.values, is_null, column.dictionary)
-                found.is_mistyped[number] = mask if is_mistyped is None else mask | is_mistyped
         return found
 
     def read_integers(self, value: memoryview, null: int) -> Sequence[int] | None:

@@ -38,7 +38,7 @@ class LogicalReader:
             for one in fields
         ]
         self._converters = {at: ContentReader([one]) for at, one in enumerate(self._fields) if one.is_logical}
-        texts = [replace(fields[at], kind=AttributeType.JSON, unit=None, is_lenient=False) for at in self._converters]
+        texts = [replace(fields[at], kind=AttributeType.JSON, unit=None) for at in self._converters]
         self._documents = DocumentReader([*self._fields, *texts], registered, writers)
 
     def read(self, records: RecordParts, missing: set[SchemaId], *, is_brief: bool) -> FieldColumns:

@@ -301,7 +301,7 @@ class _TextReader:
 
     def __init__(self, fields: Sequence[Field]) -> None:
         self._fields = fields
-        self._contents = ContentReader([replace(field, is_lenient=True) for field in fields])
+        self._contents = ContentReader(fields)
 
     def release_dictionaries(self) -> None:
         self._contents.release_dictionaries()

@@ -186,6 +186,14 @@ def timestamp_scale(field: Field) -> int:
     return 3 if field.unit is TimeUnit.s else 0
 
 
+def parse_quoted_number(text: str) -> int | float | None:
+    """Return the finite number that the decoder finds in a string, or None. An integer keeps all its digits."""
+    if (found := _try_match_number(text)) is None or not isfinite(number := float(found[0])):
+        return None
+    sign, whole, fraction, _, exponent = found.groups()
+    return int(f"{sign}0{whole.lstrip('0')}") if fraction is None and exponent is None else number
+
+
 def _try_simple_name(field: Field) -> str | None:
     """Return the name of the field's member if msgspec can decode it."""
     if len(field.path.steps) != 1 or field.kind is AttributeType.JSON or field.unit is not None:
@@ -213,12 +221,8 @@ def _try_match_number(member: object) -> re.Match[str] | None:
 def _try_number(member: object) -> int | float | None:
     if isinstance(member, int | float):
         return None if isinstance(member, bool) else member
-    if (found := _try_match_number(member)) is None:
-        return None
-    sign, whole, fraction, _, exponent = found.groups()
-    if fraction is None and exponent is None and len(digits := whole.lstrip("0")) <= INT64_DIGITS:
-        return int(f"{sign}0{digits}")
-    return number if isfinite(number := float(found[0])) else None
+    text = member.text if isinstance(member, NumberText) else member
+    return parse_quoted_number(text) if isinstance(text, str) else None
 
 
 def _try_scale(number: re.Match[str], scale: int) -> int | None:

@@ -17,7 +17,7 @@ class StatedType:
     """A field's type. The types of a recursive schema form a cycle.
 
     `kind` is JSON for records, maps and lists, and None if each value states its own type, as in line protocol. `name`
-    is that of the logical type, or of a record of Avro or Connect. `unit`, `is_lenient` and `is_logical` are as in
+    is that of the logical type, or of a record of Avro or Connect. `unit` and `is_logical` are as in
     `Field`. `may_round` marks a decimal that can have more digits than a double keeps. `element` is the type of the
     items of a list or map.
     """
@@ -27,7 +27,6 @@ class StatedType:
     unit: TimeUnit | None = None
     scale: int | None = None
     is_date: bool = False
-    is_lenient: bool = False
     is_logical: bool = False
     may_round: bool = False
     members: dict[Step, "StatedType"] = field(default_factory=dict[Step, "StatedType"])
@@ -60,13 +59,11 @@ def combine_types(types: Iterable[StatedType]) -> StatedType:
     members: dict[Step, StatedType] = {}
     for name, member in (pair for one in found for pair in one.members.items()):
         members[name] = member if members.get(name, member).kind is member.kind else OWN_TYPES
-    kind = _combine_kinds(kinds := {one.kind for one in found})
     return StatedType(
-        kind,
+        _combine_kinds({one.kind for one in found}),
         max(one.name for one in found),
         find_finest_unit(one.unit for one in found),
         is_date=all(one.is_date for one in found),
-        is_lenient=kind is AttributeType.STRING and (len(kinds) > 1 or any(one.is_lenient for one in found)),
         is_logical=any(one.is_logical for one in found),
         may_round=any(one.may_round for one in found),
         members=members,

@@ -13,13 +13,15 @@ from enum import StrEnum
 from typing import Final
 
 from ..decoding.connect_types import find_envelope_type, parse_decimal
+from ..decoding.markers import is_marker
+from ..decoding.python_json_fields import parse_quoted_number
 from ..decoding.stated_types import NUMBERS
 from ..errors import InvalidSchemaError
 from ..model.field_paths import FieldPath, RecordPart, Step, descend
-from ..model.fields import AttributeType, Field
+from ..model.fields import AttributeType, Field, TimeUnit
 from ..model.name_suggestions import find_closest_name
 from ..model.timestamps import parse_timestamp_ms
-from .documents import as_list, as_number, as_object, is_declarable, iter_members, parse_number, show_value
+from .documents import as_list, as_number, as_object, is_declarable, iter_members, show_value
 from .time_units import UNIT_NAMES, declared_unit, guess_unit
 
 _SEPARATORS: Final = re.compile(r"[\s_-]")
@@ -78,8 +80,10 @@ def diagnose(
         return index, causes[index]
     # The fix has to suit the other examples too, as when "3" is followed by "2.5".
     for document in documents:
-        if (value := fix.path.find(document)) is not None:
-            fix = _widen(fix, value) or fix
+        if (value := fix.path.find(document)) is None or (widened := _widen(fix, value)) is None:
+            continue
+        if not has_values or declared_unit(widened) is declared_unit(fix):
+            fix = widened
     return index, replace(causes[index], fix=fix)
 
 
@@ -88,7 +92,7 @@ def explain_mistyped(field: Field, cause: Cause) -> Cause:
     if cause.kind is not CauseKind.NULL:
         return cause
     is_text = field.kind is AttributeType.STRING
-    return Cause(CauseKind.WRONG_TYPE, f"it is NaN, infinite or {'not valid UTF-8 text' if is_text else 'damaged'}")
+    return Cause(CauseKind.WRONG_TYPE, f"it is infinite or {'not valid UTF-8 text' if is_text else 'damaged'}")
 
 
 def infer_field(path: FieldPath, value: object) -> Field:
@@ -140,44 +144,54 @@ def _explain_decimal(field: Field, value: object, document: object) -> Cause | N
 
 
 def _explain_value(field: Field, value: object, *, has_values: bool) -> Cause:
-    """Explain a value that is present, but has the wrong type or unit."""
+    """Explain a value that is present, but has the wrong type or unit, or is a marker."""
+    if isinstance(value, str) and is_marker(value) and not field.kind.is_text:
+        return Cause(CauseKind.NULL, f"it is {_describe(value)}, which stands for a missing value")
     fix = _widen(field, value)
     if field.kind is AttributeType.TIMESTAMP and fix is not None and declared_unit(fix) is not declared_unit(field):
         actual, declared = UNIT_NAMES[declared_unit(fix)], UNIT_NAMES[declared_unit(field)]
         text = f"{show_value(value)} looks like {actual}, but is read as {declared}"
-        return Cause(CauseKind.WRONG_UNIT, text, None if has_values else fix)
+        return Cause(CauseKind.WRONG_UNIT, text, _accept_fraction(field, value) if has_values else fix)
     if fix == field or field.kind is AttributeType.JSON:
         return Cause(CauseKind.WRONG_TYPE, "the value is too large, out of range or not valid UTF-8")
     if field.kind is AttributeType.LONG and fix is not None and fix.kind is AttributeType.STRING:
         text = f"it is {_describe(value)}, which exceeds a long, and which a double would round"
-        return Cause(CauseKind.WRONG_TYPE, text, None if has_values else fix)
+        return Cause(CauseKind.WRONG_TYPE, text, fix)
     if fix is None and not has_values:
         fix = _find_inner(field, value) or infer_field(field.path, value)
     return Cause(CauseKind.WRONG_TYPE, f"it is {_describe(value)} instead of {_EXPECTED[field.kind]}", fix)
 
 
+def _accept_fraction(field: Field, value: object) -> Field | None:
+    """Return a timestamp that reads a fraction without changing the other times, if the field does not."""
+    number = _read_number(value)
+    is_narrow = field.unit is None and isinstance(number, float) and not number.is_integer()
+    return replace(field, unit=TimeUnit.ms) if is_narrow else None
+
+
+def _read_number(value: object) -> int | float | None:
+    return parse_quoted_number(value) if isinstance(value, str) else as_number(value)
+
+
 def _widen(field: Field, value: object) -> Field | None:
     """Return `field` with the smallest change that makes it read `value`, or None if it needs another type."""
-    number = as_number(value)
     if field.kind is AttributeType.JSON:
         return field
     if field.kind is AttributeType.BOOLEAN:
-        return field if isinstance(value, bool) else _make_lenient(field) if value in ("true", "false") else None
+        is_quoted = isinstance(value, str) and value.strip().lower() in {"true", "false"}
+        return field if is_quoted or isinstance(value, bool) else None
     if field.kind is AttributeType.STRING:
-        is_scalar = number is not None or isinstance(value, bool)
-        return field if isinstance(value, str) else _make_lenient(field) if is_scalar else None
-    if number is None and (number := parse_number(value)) is not None:
-        field = _make_lenient(field)
-    if number is None:
-        is_time = field.kind is AttributeType.TIMESTAMP and isinstance(value, str)
-        return field if is_time and parse_timestamp_ms(str(value)) is not None else None
-    return _widen_for_number(field, number)
+        return field if isinstance(value, str | int | float) else None
+    if (number := _read_number(value)) is not None:
+        return _widen_for_number(field, number)
+    is_time = field.kind is AttributeType.TIMESTAMP and isinstance(value, str)
+    return field if is_time and parse_timestamp_ms(str(value)) is not None else None
 
 
 def _widen_for_number(field: Field, number: float) -> Field:
     if field.kind is AttributeType.LONG and not _is_long(number):
         if isinstance(number, int):  # A double would merge neighbouring ids.
-            return _make_lenient(replace(field, kind=AttributeType.STRING))
+            return replace(field, kind=AttributeType.STRING)
         return replace(field, kind=AttributeType.DOUBLE)
     if field.kind is AttributeType.TIMESTAMP:
         unit = guess_unit(number) or declared_unit(field)
@@ -185,11 +199,6 @@ def _widen_for_number(field: Field, number: float) -> Field:
         if unit is not declared_unit(field) or not _is_long(number):
             return replace(field, unit=unit)
     return field
-
-
-def _make_lenient(field: Field) -> Field:
-    is_always_lenient = field.path.part is RecordPart.HEADERS or not field.path.steps
-    return field if is_always_lenient else replace(field, is_lenient=True)
 
 
 def _is_long(number: float) -> bool:

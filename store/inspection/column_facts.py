@@ -12,6 +12,7 @@ from decimal import Decimal
 from enum import Enum, auto
 from typing import Final, Self
 
+from ..decoding.markers import is_marker
 from ..decoding.python_json_fields import EXACT_DOUBLE_MAX, INT64_MAX, INT64_MIN
 from ..decoding.stated_types import EXACT_DIGITS_MAX
 from ..model.fields import TimeUnit
@@ -58,6 +59,8 @@ class ColumnFacts:
     """What a scanner has found in the non-null values of one column."""
 
     counts: Counter[CellKind] = field(default_factory=Counter[CellKind])
+    marker_count: int = 0
+    """The number of texts such as "N/A". They are not in `counts`, because they fit a column of any type."""
     has_gap: bool = False
     """Whether a row has no value."""
     is_label: bool = False
@@ -77,7 +80,7 @@ class ColumnFacts:
     has_codes: bool = False
     """Whether a spelling says more than its number, as in 007, or in "2.10" beside "2.1"."""
     has_leading_zeros: bool = False
-    """Whether a text such as "01234" occurs, which a lenient attribute would read as a number."""
+    """Whether a text such as "01234" occurs, which a numeric attribute would read as a number."""
     quoted_widths: set[int] = field(default_factory=set[int])
     """The lengths of the quoted numbers. A sign or a point counts as the length 0."""
 
@@ -104,6 +107,10 @@ class ColumnFacts:
     @property
     def kinds(self) -> set[CellKind]:
         return {kind for kind, count in self.counts.items() if count}
+
+    @property
+    def has_only_strings(self) -> bool:
+        return self.kinds <= {CellKind.QUOTED_NUMBER, CellKind.TIME, CellKind.TEXT}
 
     @property
     def needs_digits(self) -> bool:
@@ -162,6 +169,7 @@ class ColumnFacts:
     def merge(self, other: "ColumnFacts") -> None:
         """Add the facts of the same column in another file."""
         self.counts += other.counts
+        self.marker_count += other.marker_count
         self.has_gap |= other.has_gap
         self.is_label |= other.is_label
         self.has_point |= other.has_point
@@ -193,6 +201,8 @@ class ColumnFacts:
             digit_count = len(fraction[1].rstrip("0")) if fraction else 0
             if digit_count > 3:
                 self.add_time_unit(TimeUnit.us if digit_count <= 6 else TimeUnit.ns)
+        elif is_marker(text):
+            self.marker_count += 1
         else:
             self.counts[CellKind.TEXT] += 1
             self.has_leading_zeros |= _PADDED.fullmatch(text) is not None

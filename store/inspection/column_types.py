@@ -6,13 +6,10 @@ stay distinct, numbers keep their order and times keep their digits. Values that
 
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Final
 
 from ..model.declarations import Declaration
 from ..model.fields import AttributeType, TimeUnit
 from .column_facts import CellKind, ColumnFacts
-
-_STRINGS: Final = frozenset((CellKind.QUOTED_NUMBER, CellKind.TIME, CellKind.TEXT))
 
 
 class QuotedNumbers(Enum):
@@ -42,13 +39,13 @@ class TypeRules:
     """Whether integers beyond 64 bits are text even if a double holds them."""
     keeps_all_digits: bool = False
     """Whether a fraction that a double would round is text even if it stays distinct from the others."""
-    can_write_text: bool = False
-    """Whether the caller writes the values of a text column as strings, so that it need not be lenient."""
 
 
 def choose_declaration(facts: ColumnFacts, rules: TypeRules) -> Declaration:
-    """Return the type of a column, with its unit and leniency. A column without values is `json`."""
+    """Return the type of a column, with its unit. A column without values is `json`."""
     kinds = facts.kinds
+    if not kinds and facts.marker_count:
+        return Declaration(AttributeType.STRING)
     if not kinds or CellKind.CONTAINER in kinds:
         return Declaration(AttributeType.JSON)
     if kinds == {CellKind.BOOLEAN}:
@@ -63,16 +60,14 @@ def choose_declaration(facts: ColumnFacts, rules: TypeRules) -> Declaration:
         chosen = _choose_for_numbers(facts, rules, is_quoted=quoted_count > 0)
     elif time_count >= max(required_count, 1):
         chosen = _choose_for_times(facts)
-    if chosen is not None:
-        return chosen
-
-    has_only_strings = rules.can_write_text or kinds <= _STRINGS
-    return Declaration(AttributeType.STRING, is_lenient=not has_only_strings)
+    return chosen or Declaration(AttributeType.STRING)
 
 
 def is_text_for_numbers(facts: ColumnFacts, rules: TypeRules) -> bool:
     """Return whether a column is text although its values are numbers, rather than codes or names."""
     if choose_declaration(facts, rules).kind is not AttributeType.STRING or facts.has_leading_zeros:
+        return False
+    if not facts.kinds:
         return False
     if facts.kinds == {CellKind.NUMBER}:
         return True
@@ -96,8 +91,8 @@ def _choose_for_numbers(facts: ColumnFacts, rules: TypeRules, *, is_quoted: bool
     if kind is None:
         return None
     if facts.epoch_unit is not None:
-        return Declaration(AttributeType.TIMESTAMP, facts.epoch_unit, is_lenient=is_quoted)
-    return Declaration(kind, is_lenient=is_quoted)
+        return Declaration(AttributeType.TIMESTAMP, facts.epoch_unit)
+    return Declaration(kind)
 
 
 def _choose_number_type(facts: ColumnFacts, rules: TypeRules, *, is_quoted: bool) -> AttributeType | None:

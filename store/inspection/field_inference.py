@@ -213,7 +213,7 @@ class FieldSurvey:
 
 def choose_field(path: FieldPath, facts: ColumnFacts, rules: TypeRules) -> Field:
     declaration = choose_declaration(facts, rules)
-    return Field(declaration.kind, path, declaration.unit, declaration.is_lenient)
+    return Field(declaration.kind, path, declaration.unit)
 
 
 def fit_field(path: FieldPath, values: Sequence[object]) -> Field:
@@ -296,9 +296,9 @@ def apply_type(path: FieldPath, values: Sequence[object], stated: StatedType) ->
     fitted = fit_field(path, values)
     if stated.kind is AttributeType.JSON or (stated.kind is not None and (stated.is_logical or not values)):
         is_logical = stated.is_logical and stated.kind is not AttributeType.JSON
-        return Field(stated.kind, path, is_lenient=stated.is_lenient, is_logical=is_logical)
+        return Field(stated.kind, path, is_logical=is_logical)
     if is_all_text or (stated.kind is AttributeType.STRING and fitted.kind is not AttributeType.JSON):
-        return Field(AttributeType.STRING, path, is_lenient=stated.is_lenient or not is_all_text)
+        return Field(AttributeType.STRING, path)
     return fitted
 
 

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from ..decoding.decode_failures import NEEDS_LINE_FORMAT
+from ..decoding.markers import is_marker
 from ..decoding.stated_types import NUMBERS, OWN_TYPES
 from ..errors import InvalidSchemaError
 from ..model.declarations import Declaration, expand_names, implied_path
@@ -363,12 +364,12 @@ def _read_number_texts(sample: Sample, fields: Sequence[Field]) -> dict[FieldPat
 
 def _has_text_too(found: FoundField) -> bool:
     """Return whether a numeric field of line protocol has other values too, as in another measurement."""
-    is_numeric = found.stated is OWN_TYPES and found.field.kind in NUMBERS and not found.field.is_lenient
+    is_numeric = found.stated is OWN_TYPES and found.field.kind in NUMBERS
     return is_numeric and any(as_number(one) is None for one in found.values)
 
 
 def _as_text(field: Field) -> Field:
-    return replace(field, kind=AttributeType.STRING, is_lenient=True)
+    return replace(field, kind=AttributeType.STRING)
 
 
 def _choose_name(path: FieldPath) -> str:
@@ -430,14 +431,20 @@ def _is_valid(name: str, declaration: str) -> bool:
 
 
 def _choose_time(found: Sequence[FoundField], record_count: int) -> tuple[FieldPath, TimeFormat] | None:
+    count_min = max(1, AGREEMENT_MIN * record_count)
+    frequent = (one for one in map(_without_markers, found) if len(one.values) >= count_min)
     candidates = [
         # Avro and Protobuf times are sampled as milliseconds, whatever their precision.
         (one.path, form if one.unit is None or form is TimeFormat.RFC3339 else TimeFormat(one.unit.value))
-        for one, values in (_as_time(one) for one in found if len(one.values) >= max(1, AGREEMENT_MIN * record_count))
+        for one, values in map(_as_time, frequent)
         if one is not None and one.kind is AttributeType.TIMESTAMP
         if is_declarable(one.path) and not all(map(_is_date, values)) and (form := infer_time_format(values))
     ]
     return min(candidates, key=lambda one: _rank_time(one[0]), default=None)
+
+
+def _without_markers(found: FoundField) -> FoundField:
+    return found._replace(values=[one for one in found.values if not (isinstance(one, str) and is_marker(one))])
 
 
 def _as_time(found: FoundField) -> tuple[Field | None, Sequence[object]]:

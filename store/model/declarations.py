@@ -1,10 +1,13 @@
 """Parser for attribute declarations, and the expansion of dotted attribute names to paths.
 
-    TYPE [from PATH] [lenient] [logical] [of RECORD ...] [as COLUMN]
+    TYPE [from PATH] [logical] [of RECORD ...] [as COLUMN]
     double = FORMULA [as COLUMN]
 
 `store.model.bindings` has the syntax after `of`.
-The column name extends to the end of the declaration, so it may contain the words `from` and `lenient`.
+The column name extends to the end of the declaration, so it may contain the words `from` and `logical`.
+
+The word `lenient` may precede `logical`, and has no effect on values. It stays in the text of a declaration, because
+the digests of stored field ids (`store.model.field_ids`) include it.
 """
 
 import re
@@ -19,7 +22,7 @@ from .field_paths import FieldPath, RecordPart
 from .fields import SUB_MILLISECOND_TIMESTAMPS, AttributeType, Field, TimeUnit
 
 AS: Final = " as "
-SYNTAX: Final = "TYPE [from PATH] [lenient] [logical] [as COLUMN]"
+SYNTAX: Final = "TYPE [from PATH] [logical] [as COLUMN]"
 
 DECLARED_TYPES: Final[dict[str, tuple[AttributeType, TimeUnit | None]]] = {
     **{kind.value: (kind, None) for kind in AttributeType if kind not in SUB_MILLISECOND_TIMESTAMPS},
@@ -37,16 +40,20 @@ class Declaration:
     kind: AttributeType
     unit: TimeUnit | None = None
     path: FieldPath | None = None
-    is_lenient: bool = False
     formula: Formula | None = None
     column: str | None = None
     binding: Binding | None = None
     is_logical: bool = False
+    has_lenient_word: bool = False
+
+    @property
+    def is_lenient(self) -> bool:
+        return self.has_lenient_word
 
     @staticmethod
     def of(field: Field, path: FieldPath | None) -> "Declaration":
         """Return the declaration that decodes a field like `field`, and states `path`."""
-        return Declaration(field.kind, field.unit, path, field.is_lenient, is_logical=field.is_logical)
+        return Declaration(field.kind, field.unit, path, is_logical=field.is_logical)
 
     @staticmethod
     def parse(name: str, text: str) -> "Declaration":
@@ -71,11 +78,14 @@ class Declaration:
         if not (rest := rest.strip()):
             return declaration
         if (words := rest.split()) in (["lenient"], ["logical"], ["lenient", "logical"]):
-            if kind is AttributeType.JSON:
-                raise InvalidSchemaError(f"Attribute {name!r} cannot be {words[0]}, because json accepts every value.")
-            if "logical" in words and path is not None and (path.part is RecordPart.HEADERS or not path.steps):
+            is_logical = "logical" in words
+            if is_logical and kind is AttributeType.JSON:
+                raise InvalidSchemaError(f"Attribute {name!r} cannot be logical, because json accepts every value.")
+            if is_logical and path is not None and (path.part is RecordPart.HEADERS or not path.steps):
                 raise InvalidSchemaError(f"Attribute {name!r} cannot be logical, because {path.text} is read as text.")
-            return replace(declaration, is_lenient="lenient" in words, is_logical="logical" in words)
+            # Release 0.5 cannot parse `json lenient`.
+            has_lenient_word = "lenient" in words and kind is not AttributeType.JSON
+            return replace(declaration, is_logical=is_logical, has_lenient_word=has_lenient_word)
         if not rest.startswith("=") or path is not None or binding is not None:
             raise InvalidSchemaError(
                 f"The declaration of attribute {name!r} is invalid at {rest[:40]!r}. Write {SYNTAX}, or"
@@ -91,7 +101,7 @@ class Declaration:
         parts = [self.kind.value if self.unit is None else f"{self.kind}({self.unit})"]
         if self.path is not None:
             parts.append(f"from {self.path.text}")
-        if self.is_lenient:
+        if self.has_lenient_word:
             parts.append("lenient")
         if self.is_logical:
             parts.append("logical")
@@ -105,17 +115,11 @@ class Declaration:
 
     def to_field(self, name: str) -> Field:
         """Return the field that the attribute `name` reads. Without a path, that is the top-level member `name`."""
-        return Field(
-            self.kind,
-            self.path or FieldPath((name,)),
-            self.unit,
-            self.is_lenient,
-            self.is_logical,
-            binding=self.binding,
-        )
+        path = self.path or FieldPath((name,))
+        return Field(self.kind, path, self.unit, is_logical=self.is_logical, binding=self.binding)
 
     def simplified(self) -> "Declaration":
-        """Return the closest declaration without a path, a unit, `lenient` or the type `json`.
+        """Return the closest declaration without a path, a unit or the type `json`.
 
         A timestamp in another unit than ms becomes a long, because a loader that reads only this form would write
         milliseconds into it.

@@ -1,6 +1,6 @@
 """The types of attributes, and the fields of a record from which attributes are decoded."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
@@ -74,14 +74,14 @@ class Field:
     """A field of a record and how to decode it.
 
     `kind` is TIMESTAMP for every timestamp, and `unit` is the unit of the numbers in the record. The unit is None for a
-    plain `timestamp`, which accepts only whole milliseconds. A lenient field also accepts a number or a boolean in
-    quotes, or, if it is a string, without them. A logical field converts the logical types of Kafka Connect.
+    plain `timestamp`, which accepts only whole milliseconds. A logical field converts the logical types of Kafka
+    Connect.
     """
 
     kind: AttributeType
     path: FieldPath
     unit: TimeUnit | None = None
-    is_lenient: bool = False
+    is_lenient: bool = field(default=False, compare=False)
     is_logical: bool = False
     binding: Binding | None = None
 

@@ -282,7 +282,7 @@ def draw_field(rng: random.Random, paths: Sequence[tuple]) -> Field:
     steps = rng.choice((steps, steps, steps, steps, (*steps[:-1], rng.choice(KEYS)), (*steps, rng.choice((0, "a")))))
     kind = rng.choice(KINDS)
     unit = rng.choice((None, *TimeUnit)) if kind is AttributeType.TIMESTAMP else None
-    field = Field(kind, FieldPath(steps), unit, is_lenient=kind is not AttributeType.JSON and rng.random() < 0.5)
+    field = Field(kind, FieldPath(steps), unit)
     if rng.random() < 0.6:
         return field
     names = ("T0", "T1", "T2", "T3")

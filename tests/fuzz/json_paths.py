@@ -45,7 +45,7 @@ def random_fields(rng: random.Random) -> list[Field]:
         kind = rng.choice(KINDS)
         unit = rng.choice((None, *TimeUnit)) if kind is AttributeType.TIMESTAMP else None
         path = FieldPath(steps, RecordPart.VALUE if steps else RecordPart.KEY)
-        fields.append(Field(kind, path, unit, is_lenient=kind is not AttributeType.JSON and rng.random() < 0.5))
+        fields.append(Field(kind, path, unit))
     return fields
 
 

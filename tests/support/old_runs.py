@@ -8,12 +8,15 @@ from contextlib import contextmanager
 from typing import Literal
 from unittest.mock import patch
 
+import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
 from sharding.streams.runs.seal_runner import SealRunner
-from store.decoding.faults import split_key
-from store.jobs import run_merge_job
+from store.decoding.attributes import AttributeDecoder
+from store.decoding.faults import Fault, split_key
+from store.jobs import run_merge_job, seal_job
+from store.model.blocks import Column
 from store.runs import writer
 from store.runs.manifest import SplitManifest
 
@@ -40,6 +43,29 @@ def _add_guard(fields: pa.Schema) -> pa.Schema:
     if timestamp.type.unit == "ms":
         timestamp = timestamp.with_type(pa.timestamp("ms", "+00:00"))
     return fields.set(fields.get_field_index("_ts"), timestamp)
+
+
+class _UnconvertingDecoder(AttributeDecoder):
+    """Makes converted values null, and counts them, markers and narrow numbers as mistyped."""
+
+    def decode_parts(self, records, *, is_brief=False):
+        decoded = super().decode_parts(records, is_brief=is_brief)
+        for name, column in decoded.columns.items():
+            decoded.faults.pop(Fault.NARROW + name, None)
+            masks = [one[name] for one in (decoded.is_converted, decoded.is_marker, decoded.is_mistyped) if name in one]
+            if masks:
+                is_mistyped = decoded.faults[name] = np.logical_or.reduce(masks)
+                column.values[is_mistyped] = 0
+                is_null = is_mistyped if column.is_null is None else is_mistyped | column.is_null
+                decoded.columns[name] = Column(column.values, is_null, column.dictionary)
+        return decoded._replace(columns=self._complete(decoded.columns))
+
+
+@contextmanager
+def sealing_without_conversion() -> Generator[None]:
+    """Seal runs as release 0.5 does."""
+    with patch.object(writer, "AttributeDecoder", _UnconvertingDecoder), patch.object(seal_job, "DECODER_VERSION", 2):
+        yield
 
 
 def to_format_8(manifest: SplitManifest) -> SplitManifest:

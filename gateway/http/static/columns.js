@@ -32,7 +32,7 @@ export function renderColumns(preview, choices, topic, update) {
   const types = topic?.schema ? topic.columns : null, ambiguitiesFor = (column) => preview.questions.filter((one) => one.column === column.name);
   const selectedType = (column) => choices.types[column.name] ?? preview.schema[column.name] ?? "";
   const choose = (column) => {
-    // A proposed type may have a unit or be lenient.
+    // A proposed type may have a unit.
     const proposed = preview.schema[column.name];
     const offered = !proposed || TYPES.some(([value]) => value === proposed) ? TYPES : [[proposed, proposed], ...TYPES];
     const pick = make("select", {

@@ -18,9 +18,9 @@ const getSampleKey = (topic) => `${topic.topic_id} ${JSON.stringify(topic.declar
 /** Convert a proposal to {fields, note}, with the fields that SQL can read without a declaration. */
 function readProposal({ attributes, omitted, value_format: format }) {
   if (format) return { fields: [], note: `Set value.format=${format} to query the fields of this topic.` };
-  // A name with `from` exists only once it is declared, and SQL reads quoted numbers as text.
+  // A name with `from` exists only once it is declared.
   const fields = attributes.filter(({ declaration }) => !declaration.includes(" from "))
-    .map(({ name, declaration }) => ({ name, type: /^(long|double) lenient/.test(declaration) ? "string" : declaration.split(/[ (]/)[0], isUndeclared: true }));
+    .map(({ name, declaration }) => ({ name, type: declaration.split(/[ (]/)[0], isUndeclared: true }));
   return { fields, note: omitted ? `The list omits ${pluralize(omitted, "field")}.` : "" };
 }
 

@@ -20,7 +20,6 @@ from pathlib import Path
 import numpy as np
 
 from store.closed_files import ClosedFile
-from store.decoding.attributes import DECODER_VERSION
 from store.decoding.record_parts import RecordParts
 from store.decoding.registry_framing import MISSING_SCHEMAS_MAX
 from store.decoding.schema_cache import NO_SCHEMAS, MissingCheck, SchemaCache, SchemaId, SchemaKind
@@ -45,6 +44,7 @@ from store.runs.manifest import SplitManifest
 from store.runs.reader import OpenSplit, RunFile, open_split
 from store.runs.record_cache import RecordCache
 from store.runs.schema_evolution import EvolvedRun, adapt_run
+from store.runs.stale_columns import find_stale_columns
 
 from ...api.backups import Origin
 from ...cluster.catalog import ManifestRecord
@@ -56,9 +56,9 @@ from ..views.sealed_late_events import FIRST_LATE_SOURCE, SealedLateEvents
 
 
 def is_decoded_differently(manifest: SplitManifest, schema: Schema, registered: SchemaCache) -> bool:
-    """Return whether a split has other attributes than the schema, or lacked a writer schema that is known now."""
+    """Return whether a split has other attributes than the schema or stale ones, or lacked a known writer schema."""
     is_changed = manifest.column_definitions != schema.column_definitions
-    return is_changed or any(map(registered.can_read, manifest.missing_schemas))
+    return is_changed or any(map(registered.can_read, manifest.missing_schemas)) or bool(find_stale_columns(manifest))
 
 
 @dataclass(slots=True)
@@ -146,17 +146,25 @@ class HistoricSplit:
         return is_different or (not self.is_evicted and self._is_reader_outdated())
 
     @lazy_property
+    def _usable_schema(self) -> Schema | None:
+        """The attributes whose stored columns a query may read."""
+        if self._schema is None or not (stale := find_stale_columns(self.manifest)):
+            return self._schema
+        return self._schema.only(self._schema.attributes.keys() - stale)
+
+    @lazy_property
     def _has_old_nulls(self) -> bool:
         columns = () if self._schema is None else tuple(self._schema.attributes)
-        return self.manifest.reader < DECODER_VERSION and any(run.has_nulls(columns) for run in self.opened.runs)
+        return any(run.has_nulls(columns) for run in self.opened.runs)
 
     def _is_reader_outdated(self) -> bool:
         """Return whether the runs have nulls that the current value decoder might fill.
 
         Decoder version 2 differs from version 1 only for Protobuf editions, so other runs of version 1 are not
-        rewritten.
+        rewritten. `find_stale_columns` covers the differences of version 3.
         """
-        is_relevant = self.manifest.reader < 1 or self._registered.has_protobuf_editions()
+        reader = self.manifest.reader
+        is_relevant = reader < 1 or (reader == 1 and self._registered.has_protobuf_editions())
         return is_relevant and self._has_old_nulls
 
     def predates_writers(self) -> bool:
@@ -219,7 +227,7 @@ class HistoricSplit:
                 return visible.runs
         if self.manifest.is_below(deleted_ends):
             return ()
-        written = None if self._has_stale_nulls else self._schema
+        written = None if self._has_stale_nulls else self._usable_schema
         runs: Sequence[Source] = [
             adapt_run(run, written, schema, self._registered, self._check_missing) for run in self.opened.runs
         ]

@@ -9,11 +9,11 @@ from store.model.schema import Schema
 from tests.support.decoding import decode_values
 
 
-def test_only_strict_attributes_of_the_value_require_a_type():
+def test_only_scalar_attributes_of_the_value_require_a_type():
     schema = Schema.of(
-        {"a.b": "long from a.b", "cost": "double from price", "q": "long lenient", "j": "json", "k": "long from _key"}
+        {"a.b": "long from a.b", "cost": "double from price", "q": "long", "j": "json", "k": "long from _key"}
     )
-    assert required_types(schema) == {"a.b": "long", "price": "double"}
+    assert required_types(schema) == {"a.b": "long", "price": "double", "q": "long"}
 
 
 def test_times_of_a_csv_file_are_not_converted_to_milliseconds_for_attributes_with_another_unit():
@@ -35,9 +35,9 @@ def test_times_of_a_csv_file_are_not_converted_to_milliseconds_for_attributes_wi
 @pytest.mark.parametrize(
     ("attributes", "remedies"),
     [
-        ({"at": "timestamp(us)", "n": "double lenient"}, ["timestamp(ns)", "long"]),
+        ({"at": "timestamp(us)", "n": "double"}, ["timestamp(ns)", "long"]),
         ({"at": "timestamp(s)"}, ["timestamp(ns)"]),
-        ({"at": "timestamp(ns)", "n": "double lenient", "exact": "long from n"}, []),
+        ({"at": "timestamp(ns)", "n": "double", "exact": "long from n"}, []),
     ],
 )
 def test_appending_warns_unless_an_attribute_keeps_all_digits(content, attributes, remedies):

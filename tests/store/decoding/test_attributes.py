@@ -1,4 +1,5 @@
 import json
+from contextlib import suppress
 from datetime import UTC, datetime
 
 import numpy as np
@@ -40,8 +41,24 @@ def to_list(column: Column) -> list[object]:
     ]
 
 
+def unquote(text: str) -> object:
+    """Return the number or boolean in a string, or else the string."""
+    word = text.strip(" \t\r\n").lower()
+    if word in {"true", "false"}:
+        return word == "true"
+    if set(word) <= set("0123456789+-.e"):
+        for parse in (int, float):
+            with suppress(ValueError):
+                return parse(word)
+    return text
+
+
 def reference_value(kind: AttributeType, value: object) -> object:
     """Apply the decoding rules to one value, as a simple reference implementation."""
+    if kind is AttributeType.STRING and type(value) in (int, float, bool):
+        return json.dumps(value)
+    if kind is not AttributeType.STRING and type(value) is str:
+        value = unquote(value)
     is_integer = type(value) is int and -(2**63) <= value < 2**63
     if type(value) is float and abs(value) < 2**53:
         is_integer = value == int(value)
@@ -292,7 +309,6 @@ def test_a_timestamp_string_is_rounded_down_to_milliseconds(text: str, milliseco
     "text",
     [
         "",
-        "2024",
         "2024-02",
         "2024-02-29T12",
         "2024-02-29Z",
@@ -307,7 +323,7 @@ def test_a_timestamp_string_is_rounded_down_to_milliseconds(text: str, milliseco
         "2024-02-29T12:00:00+01:75",
         "2024-02-29T12:00:00.Z",
         "0000-01-01T12:00:00Z",
-        "12",
+        "12:00",
     ],
 )
 def test_other_strings_are_not_timestamps(text: str) -> None:

@@ -125,8 +125,7 @@ def schemas(tmp_path):
         ("long from sizes[1]", -5),
         ('string from labels."a.b"', "c"),
         ("string from labels.other", None),
-        ("string from first.count lenient", "2"),
-        ("string from first.count", MISTYPED),
+        ("string from first.count", "2"),
         ("long from first", MISTYPED),
         ("long from sizes", MISTYPED),
         ("long from id.deeper", None),
@@ -264,7 +263,7 @@ def test_special_contents_in_subtrees_and_documents(tmp_path):
     schemas = avro_schemas(tmp_path, schema)
     assert decode_one(schemas, value, rows="json", ratio="double from rows[0].ratio") == {
         "rows": f'[{{"at":"2026-01-05T09:30:00.123456Z","changed":{NS},"price":12.50,"ratio":"NaN"}}]',
-        "ratio": MISTYPED,
+        "ratio": None,
     }
     assert read_document(value, (), schemas) == {"rows": [{"at": MS, "changed": NS, "price": 12.5, "ratio": None}]}
 

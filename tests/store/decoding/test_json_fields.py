@@ -1,4 +1,4 @@
-"""Paths, `json`, leniency, time units and mistyped masks. `test_attributes.py` covers the syntax of JSON itself."""
+"""Paths, `json`, conversions, time units and mistyped masks. `test_attributes.py` covers the syntax of JSON itself."""
 
 import json
 import math
@@ -21,8 +21,8 @@ pytestmark = pytest.mark.usefixtures("twin")
 MISTYPED = ...
 
 
-def field(kind, path="a", unit=None, is_lenient=False):
-    return Field(AttributeType(kind), FieldPath.parse(path), unit and TimeUnit(unit), is_lenient)
+def field(kind, path="a", unit=None):
+    return Field(AttributeType(kind), FieldPath.parse(path), unit and TimeUnit(unit))
 
 
 def read(fields, *values):
@@ -100,8 +100,8 @@ def test_nested_names_may_have_escapes():
 
 
 def test_fields_may_share_a_path_or_contain_each_other():
-    fields = [field("json"), field("long", "a.b"), field("string", "a.b", is_lenient=True), field("string", "a.b")]
-    assert read(fields, '{"a":{"b":1}}')[0] == [['{"b":1}', 1, "1", MISTYPED]]
+    fields = [field("json"), field("long", "a.b"), field("string", "a.b")]
+    assert read(fields, '{"a":{"b":1}}')[0] == [['{"b":1}', 1, "1"]]
     assert read([field("long"), field("double")], '{"a":1}')[0] == [[1, 1.0]]
 
 
@@ -115,11 +115,11 @@ def test_a_value_with_an_error_after_its_fields_has_no_cells():
 
 
 @pytest.mark.parametrize("kind", ["long", "double", "string", "boolean", "timestamp"])
-@pytest.mark.parametrize("is_lenient", [False, True])
-def test_null_is_missing_and_unusable_values_are_mistyped(kind, is_lenient):
-    assert cell("null", kind, is_lenient=is_lenient) is None
-    for text in ("[]", '{"a":1}', "NaN", "-Infinity", '"\\ud800"', '"\udcff"'):
-        assert cell(text, kind, is_lenient=is_lenient) is MISTYPED
+def test_null_is_missing_and_unusable_values_are_mistyped(kind):
+    assert cell("null", kind) is None
+    assert cell("NaN", kind) is None
+    for text in ("[]", '{"a":1}', "Infinity", "-Infinity", '"\\ud800"', '"\udcff"'):
+        assert cell(text, kind) is MISTYPED
 
 
 @pytest.mark.parametrize(
@@ -142,16 +142,15 @@ def test_null_is_missing_and_unusable_values_are_mistyped(kind, is_lenient):
     ],
     ids=lambda one: str(one)[:30],
 )
-def test_only_a_lenient_field_accepts_the_other_quoting(kind, text, expected):
-    assert repr(cell(text, kind, is_lenient=True)) == repr(expected)
-    assert cell(text, kind) is MISTYPED
+def test_a_value_with_the_other_quoting_is_converted(kind, text, expected):
+    assert repr(cell(text, kind)) == repr(expected)
 
 
 @pytest.mark.parametrize("kind", ["long", "double", "boolean", "timestamp"])
-def test_a_lenient_field_does_not_guess(kind):
-    for text in ("", ".", "-", "1,5", "1_000", "0x10", "12 kg", "1 2", "NaN", "inf", "1e999", "1e", "\u0661", "yes"):
-        assert cell(f'"{text}"', kind, is_lenient=True) is MISTYPED
-    assert cell("1" if kind == "boolean" else "true", kind, is_lenient=True) is MISTYPED
+def test_a_conversion_does_not_guess(kind):
+    for text in (".", "--", "1,5", "1_000", "0x10", "12 kg", "1 2", "n a", "inf", "1e999", "1e", "\u0661", "yes"):
+        assert cell(f'"{text}"', kind) is MISTYPED
+    assert cell("1" if kind == "boolean" else "true", kind) is MISTYPED
 
 
 @pytest.mark.parametrize(
@@ -170,7 +169,7 @@ def test_a_lenient_field_does_not_guess(kind):
         ("s", "-9223372036854775.808", -(2**63)),
         ("s", "-9223372036854775.8081", MISTYPED),
         ("s", '"2025-12-25T22:00:00.123456Z"', 1_766_700_000_123),
-        ("s", '"1766700000"', MISTYPED),
+        ("s", '"1766700000"', 1_766_700_000_000),
         ("ms", "1766700000123.9", 1_766_700_000_123),
         (None, "1766700000123.9", MISTYPED),
         ("us", '"2025-12-25T23:00:00.1234569+01:00"', 1_766_700_000_123_456),
@@ -191,7 +190,7 @@ def test_any_number_is_scaled_exactly_and_rounded_down(digits, exponent, unit, n
     text = format(Decimal(f"{digits}e{exponent}"), notation)
     exact = math.floor(Fraction(text) * (1000 if unit is TimeUnit.s else 1))
     expected = exact if -(2**63) <= exact < 2**63 else MISTYPED
-    assert cell(text, "timestamp", unit=unit) == cell(f'"{text}"', "timestamp", unit=unit, is_lenient=True) == expected
+    assert cell(text, "timestamp", unit=unit) == cell(f'"{text}"', "timestamp", unit=unit) == expected
 
 
 @pytest.mark.parametrize(
@@ -234,7 +233,7 @@ def test_no_fields_or_no_values_give_empty_results():
 
 names = st.sampled_from(["a", "b", "a.b"])
 documents = st.recursive(
-    st.none() | st.integers(-9, 9) | st.text(max_size=2),
+    st.none() | st.integers(-9, 9) | st.text('xé"\\\x01\U0001f600', min_size=1, max_size=2),
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(names, inner),
     max_leaves=8,
 )

@@ -110,7 +110,7 @@ def test_all_bad_lines_are_counted_but_few_are_explained(monkeypatch):
 
 def test_attributes_are_read_from_points_and_from_json():
     schema = Schema.of({"n": "long", "twice": "double = n * 2", "key": "string from _key"}).with_lines(is_read=True)
-    values = [b"m n=1i\n", b'{"n": 2}', None, b"text", b"m n=3i\nm n=4i", b'm n="5"']
+    values = [b"m n=1i\n", b'{"n": 2}', None, b"text", b"m n=3i\nm n=4i", b'm n="five"']
     found = AttributeDecoder(schema).decode_records([make_spans(values)], [make_spans([b"k"] * 6)], None)
     assert found.columns["twice"].values[~found.columns["twice"].is_null].tolist() == [2.0, 4.0, 6.0]
     assert found.columns["key"].is_null is None

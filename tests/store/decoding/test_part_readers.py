@@ -71,7 +71,7 @@ def schemas(tmp_path):
     ("key", "text", "number", "tenant", "as_json"),
     [
         (None, None, None, None, None),
-        (b"", "", MISTYPED, None, MISTYPED),
+        (b"", "", None, None, MISTYPED),
         (b"42", "42", 42, None, "42"),
         (b"\xff", MISTYPED, MISTYPED, None, MISTYPED),
         (b'{"tenant": "a"}', '{"tenant": "a"}', MISTYPED, "a", '{"tenant":"a"}'),
@@ -89,7 +89,7 @@ def test_a_tombstone_has_the_attributes_of_its_key(schemas, key, text, number, t
     assert cells == {"a": [text], "b": [number], "c": [tenant], "d": [as_json], "e": [None]}
 
 
-def test_the_last_header_of_a_name_is_read_leniently():
+def test_the_last_header_of_a_name_is_converted_from_text():
     headers = [
         [("n", b"1"), ("other", b"x"), ("n", b"2")],
         [("n", b"1"), ("n", None)],

@@ -20,15 +20,13 @@ def explain(name, declaration, *documents, has_values=False):
 @pytest.mark.parametrize(
     ("name", "declaration", "document", "kind", "fix"),
     [
-        ("x", "double", {"x": "12.5"}, "wrong_type", "double lenient"),
-        ("x", "long", {"x": "12.5"}, "wrong_type", "double lenient"),
+        ("x", "double", {"x": "N/A"}, "null", None),
+        ("x", "long", {"x": "12.5"}, "wrong_type", "double"),
         ("x", "long", {"x": 12.5}, "wrong_type", "double"),
-        ("x", "long", {"x": "007"}, "wrong_type", "string"),
-        ("x", "long", {"x": 2**63 + 1}, "wrong_type", "string lenient"),
-        ("x", "long", {"x": str(2**63 + 1)}, "wrong_type", "string lenient"),
-        ("x", "long", {"X": 2**63 + 1}, "other_spelling", "string from X lenient"),
-        ("x", "string", {"x": 42}, "wrong_type", "string lenient"),
-        ("x", "boolean", {"x": "true"}, "wrong_type", "boolean lenient"),
+        ("x", "long", {"x": "7 kg"}, "wrong_type", "string"),
+        ("x", "long", {"x": 2**63 + 1}, "wrong_type", "string"),
+        ("x", "long", {"x": str(2**63 + 1)}, "wrong_type", "string"),
+        ("x", "long", {"X": 2**63 + 1}, "other_spelling", "string from X"),
         ("x", "double", {"x": {"value": 3, "unit": "C"}}, "wrong_type", "double from x.value"),
         ("x", "double", {"x": [1, 2]}, "wrong_type", "json"),
         ("x", "timestamp", {"x": 1767605400}, "wrong_unit", "timestamp(s)"),
@@ -37,7 +35,7 @@ def explain(name, declaration, *documents, has_values=False):
         ("x", "timestamp(s)", {"x": 1767605400000000}, "wrong_unit", "timestamp(us)"),
         ("price", "double", {"Price": 1}, "other_spelling", "double from Price"),
         ("device_id", "string", {"deviceId": "a"}, "other_spelling", "string from deviceId"),
-        ("ammount", "double", {"amount": "1.5"}, "other_spelling", "double from amount lenient"),
+        ("ammount", "double", {"amount": "1.5"}, "other_spelling", "double from amount"),
         ("device_id", "string", {"device": {"id": "a"}}, "other_path", "string from device.id"),
         ("a.b", "long", {"a": {"b": 1}}, "other_path", "long from a.b"),
         ("n", "long", {"before": {"n": 1}, "after": {"n": 2}}, "other_path", "long from after.n"),
@@ -55,18 +53,28 @@ def test_each_cause_names_the_declaration_that_reads_the_value(name, declaration
 
 
 def test_a_fix_suits_all_examples():
-    assert explain("x", "long", {"x": "3"}, {"x": "4"}, {"x": "2.5"}) == ("wrong_type", "double lenient")
+    assert explain("x", "long", {"x": "3"}, {"x": "4"}, {"x": "2.5"}) == ("wrong_type", "double")
 
 
 def test_no_fix_is_offered_that_would_lose_the_values_of_other_records():
-    assert explain("x", "double", {"x": "none"}, has_values=True) == ("wrong_type", None)
-    assert explain("x", "double", {"x": "1.5"}, has_values=True) == ("wrong_type", "double lenient")
+    assert explain("x", "double", {"x": "many"}, has_values=True) == ("wrong_type", None)
     assert explain("code", "long", {"country": {"code": 1}}, has_values=True) == ("absent", None)
 
 
-def test_an_integer_beyond_a_long_among_others_gets_a_second_attribute():
-    assert explain("x", "long", {"x": 2**63 + 1}, has_values=True) == ("wrong_type", None)
-    assert "`string from x lenient`" in advise(Schema.of({"x": "long"}), Fault.MISTYPED + "x", None)
+@pytest.mark.parametrize(
+    ("declaration", "values", "fix"),
+    [
+        ("long", [2.5], "double"),
+        ("long", [" +.5"], "double"),
+        ("long", [1e19], "double"),
+        ("long", [2**63 + 1], "string"),
+        ("long", ["00" + "9" * 40], "string"),
+        ("timestamp", [1767605400000.5], "timestamp(ms)"),
+        ("timestamp", ["1767605400.5"], "timestamp(ms)"),
+    ],
+)
+def test_a_narrow_number_has_a_fix_that_keeps_the_other_values(declaration, values, fix):
+    assert explain("x", declaration, *({"x": one} for one in values), has_values=True)[1] == fix
 
 
 def test_an_example_value_is_short_and_has_no_control_characters():
@@ -77,9 +85,9 @@ def test_an_example_value_is_short_and_has_no_control_characters():
 
 def test_commands_keep_names_as_single_shell_words():
     name = "it's $(x)"
-    schema = Schema.of({name: "double"})
-    _, cause = diagnose(schema.field(name), [{name: "1"}])
-    assert shlex.split(fix_command("t", schema, name, cause.fix))[3:] == ["t", "--attribute", f"{name}=double lenient"]
+    schema = Schema.of({name: "long"})
+    _, cause = diagnose(schema.field(name), [{name: 1.5}])
+    assert shlex.split(fix_command("t", schema, name, cause.fix))[3:] == ["t", "--attribute", f"{name}=double"]
     assert topics_command("propose", "-t", ["--apply"]) == "timesplit topics propose --apply -- -t"
 
 

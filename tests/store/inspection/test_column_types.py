@@ -277,7 +277,7 @@ async def test_numbers_in_a_string_are_not_ordered_as_text_until_the_user_declar
         assert await node.query(f"SELECT count(*) FROM ids WHERE v = '{as_text[0]}'") == [(1,)]
         assert await node.query("SELECT max(CAST(v AS VARCHAR)) FROM ids") == [(as_text[-1],)]
 
-        await alter_topic(node.node, "ids", TopicChanges(schema={"v": "string lenient"}))
+        await alter_topic(node.node, "ids", TopicChanges(schema={"v": "string"}))
         assert await node.query("SELECT max(v) FROM ids") == [(as_text[-1],)]
 
 
@@ -300,7 +300,7 @@ def test_numbers_in_a_string_are_stored_in_canonical_spelling(cells):
 
     assert find_text_numbers(content) == ["v"]
     assert [json.loads(value)["v"] for value in load(content)[1]] == expected
-    assert append_cells(content, "string", "v") == append_cells(content, "string lenient", "v") == expected
+    assert append_cells(content, "string", "v") == append_cells(content, "string", "v") == expected
     assert append_cells(content + b"\nnone yet;1", "string", "v") == [*expected, "none yet"]
     assert append_cells(content, "string") == cells
 
@@ -351,11 +351,11 @@ def test_a_frame_with_large_ids_is_rejected_by_a_long_and_marked_as_a_string(tmp
         ("firmware", ['"1.9"', '"1.10"'], "string"),
         ("v", ['"2.1"', '"2.10"'], "string"),
         ("v", ['"12E3"', '"7"'], "string"),
-        ("v", ['"9"', '"10"'], "long lenient"),
+        ("v", ['"9"', '"10"'], "long"),
         ("v", ["3.3333333333333333333", "16.6666666666666666667"], "double"),
-        ("v", ["0.5", "0.50000000000000000001"], "string lenient"),
+        ("v", ["0.5", "0.50000000000000000001"], "string"),
         ("v", ["1.5", "0.1234567890123456789012e-99999999999999999999"], "double"),
-        ("v", ["-1", "18446744073709551615"], "string lenient"),
+        ("v", ["-1", "18446744073709551615"], "string"),
         ("v", ["1e300", "100000000000000000000"], "double"),
         ("v", ['"9999-12-31T00:00:00Z"', '"2026-01-05T00:00:00.000001Z"'], "timestamp(us)"),
         ("v", ['"9999-12-31T00:00:00Z"', '"2026-01-05T00:00:00.000000001Z"'], "string"),

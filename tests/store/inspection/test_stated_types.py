@@ -124,7 +124,7 @@ def test_an_avro_schema_states_its_fields(tmp_path):
         "other_rate": "double logical",
         "day": "timestamp(ms)",
         "start_time": "long",
-        "either": "string lenient",
+        "either": "string",
         "labels.zone": "string",
     }
     assert proposal.time is None
@@ -185,7 +185,7 @@ def test_a_json_schema_states_its_fields_and_the_others_are_guessed(tmp_path):
         "paid": "timestamp(us)",
         "memory.heap_bytes": "long",
         "broken": "string",
-        "extra": "double lenient",
+        "extra": "double",
     }
     propose("t", None, without_schema := make_sample(values))
     assert without_schema.missing_schemas == {7}
@@ -201,10 +201,10 @@ def test_text_in_one_measurement_does_not_make_the_numbers_of_another_text():
         "value": "double",
         "used": "long",
         "on": "boolean",
-        "value_text": "string from value lenient",
+        "value_text": "string from value",
     }
     columns = sample.decode(schema := Schema.of(declared).with_lines(is_read=True)).columns
-    assert column_cells(columns["value"]) == [9.5, 100, None, None]
+    assert column_cells(columns["value"]) == [9.5, 100, None, 7]
     assert column_cells(columns["value_text"])[2:] == ["open", "7"]
     assert "value_text" in proposal.notes[0]
     assert propose("t", schema, sample).attributes == []

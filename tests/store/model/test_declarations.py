@@ -18,12 +18,12 @@ OWN = FieldPath(("a",))
     ("text", "column", "field"),
     [
         ("string from items[0].sku", "a", Field(STRING, FieldPath(("items", 0, "sku")))),
-        ("timestamp(s) lenient as at", "at", Field(TIMESTAMP, OWN, TimeUnit.s, is_lenient=True)),
+        ("timestamp(s) lenient as at", "at", Field(TIMESTAMP, OWN, TimeUnit.s)),
         ("string from _key", "a", Field(STRING, FieldPath((), RecordPart.KEY))),
         ('string from "x as y"."p = q lenient" as c', "c", Field(STRING, FieldPath(("x as y", "p = q lenient")))),
         (r'string from "\" as "', "a", Field(STRING, FieldPath(('" as ',)))),
         ("string from as as from", "from", Field(STRING, FieldPath(("as",)))),
-        ("string from lenient lenient", "a", Field(STRING, FieldPath(("lenient",)), is_lenient=True)),
+        ("string from lenient lenient", "a", Field(STRING, FieldPath(("lenient",)))),
         ("string as b from c lenient", "b from c lenient", Field(STRING, OWN)),
         ("string as x = y as z", "x = y as z", Field(STRING, OWN)),
     ],
@@ -43,7 +43,7 @@ def test_a_declaration_gives_its_field_and_is_stored_unchanged(text, column, fie
         ("string from", "from PATH"),
         ("string lenient from b", "lenient from b"),
         ('string from "b as c', "b as c"),
-        ("json lenient", "lenient"),
+        ("json logical", "logical"),
         ("double from b = b", "FORMULA"),
         ("double lenient = b", "FORMULA"),
         ("string from _headers.timesplit.rank", "reserved"),
@@ -96,6 +96,9 @@ def test_a_simplified_schema_has_the_same_columns_in_the_earlier_syntax():
     [
         (None, "long", "long from a.b"),
         ("long", "double lenient", "double lenient"),
+        ("long", "long lenient as c", "long as c"),
+        ("long lenient", "long", "long lenient"),
+        ("long", "json lenient", "json"),
         ("long", "long from a.b", "long from a.b"),
         ('long from "x as y" lenient as c', "double", 'double from "x as y" as c'),
         ('long from "x as y"', "as c", 'long from "x as y" as c'),
@@ -108,11 +111,17 @@ def test_a_change_expands_only_a_new_name_and_keeps_an_existing_path(before, cha
     assert alter_schema(schema, {"a.b": change}, should_expand_names=True).declared()["a.b"] == after
 
 
-@pytest.mark.parametrize("text", ["timestamp(ms) from b", "timestamp(s)", "timestamp(ms) lenient", "timestamp"])
-def test_another_path_unit_or_leniency_outdates_a_column_and_those_computed_from_it(text):
+@pytest.mark.parametrize("text", ["timestamp(ms) from b", "timestamp(s)", "timestamp(ms) logical", "timestamp"])
+def test_another_path_unit_or_conversion_outdates_a_column_and_those_computed_from_it(text):
     others = {"c": "double = a", "n": "long"}
     lacking = Schema.of({"a": text, **others}).lacking_in(Schema.of({"a": "timestamp(ms)", **others}))
     assert lacking.declared() == {"a": text, "c": "double = a"}
+
+
+def test_the_word_lenient_stays_in_the_text_and_outdates_no_column():
+    declared = {"a": "long lenient", "c": "double = a"}
+    assert Schema.of(declared).declared() == declared
+    assert Schema.of(declared).lacking_in(Schema.of(declared | {"a": "long"})) is None
 
 
 def test_a_formula_reads_its_operands_fields_and_counts_milliseconds():
