@@ -32,6 +32,7 @@ class ReadOptions:
     - `types`: the types that the topic's attributes require of columns (`required_types`).
     - `stored_types`: the types of all attributes that read each column (`list_stored_types`), for warnings.
     - `text_numbers`: the columns whose string attributes hold numbers (`schema.text.numbers`).
+    - `guessed`: the columns whose `long` attributes widen, so that they also take fractions (`schema.guessed`).
     - `keeps_lines`: points of line protocol are stored as they are written instead of as JSON (`value.format=line`).
     - `bytes_max`, `rows_max`: limits on the decompressed size and on the number of records.
     - `on_position`, `on_count`: progress callbacks, which receive the bytes read and the records scanned. An exception
@@ -52,6 +53,7 @@ class ReadOptions:
     types: Mapping[str, AttributeType] = field(default_factory=dict[str, AttributeType])
     stored_types: Mapping[str, list[AttributeType]] = field(default_factory=dict[str, list[AttributeType]])
     text_numbers: frozenset[str] = frozenset()
+    guessed: frozenset[str] = frozenset()
     keeps_lines: bool = False
     bytes_max: int | None = None
     decoded_bytes_max: int | None = None

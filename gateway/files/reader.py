@@ -992,6 +992,7 @@ def _make_hints(
         kind=None if kind is AttributeType.TIMESTAMP_NS else kind,
         has_own_unit=kind is AttributeType.TIMESTAMP_NS,
         is_number_text=is_marked and not is_clock and not _is_named(name, names, options.text),
+        may_widen=name in options.guessed,
         is_event_time=is_clock,
         is_mixed=_is_named(name, names, options.mixed),
         unit=options.unit if is_clock else None,

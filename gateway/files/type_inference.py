@@ -290,9 +290,11 @@ class ColumnHints:
     `is_local` and `dates` are as in `ReadOptions`, and `now_s` is the epoch time. If `has_own_unit`, the topic reads
     the column's numbers in another unit than milliseconds, so numbers are stored unchanged, and times as text. If
     `is_number_text`, the attribute is a string that holds numbers, which are stored in the spelling that SQL casts.
+    If `may_widen`, a `long` also takes fractions.
     """
 
     kind: AttributeType | None = None
+    may_widen: bool = False
     has_own_unit: bool = False
     is_number_text: bool = False
     is_event_time: bool = False
@@ -334,6 +336,7 @@ class TextColumn:
         self._is_text = hints.kind is AttributeType.STRING
         self._has_own_unit = hints.has_own_unit
         self._declared = _TIMESTAMP if hints.is_event_time and (hints.kind is None or self._is_text) else hints.kind
+        self._may_widen = hints.may_widen
         self._is_mixed = hints.is_mixed
         self._is_local = hints.is_local
         kinds = tuple(ValueKind) if self._declared is None else _KINDS[self._declared]
@@ -574,6 +577,8 @@ class TextColumn:
         if self._declared is None:
             return choose_declaration(self.facts, _TEXT_RULES).kind
         if self._declared is _LONG and not chosen.numbers.is_long:
+            if self._may_widen and not self.facts.rounds_integer:
+                return _DOUBLE
             problem = "is not a 64-bit integer, but the topic's attribute has the type long"
             self.broken_rule = CellRule(partial(self._fits_long, chosen.form), problem)
             raise FileError(
@@ -711,6 +716,7 @@ class TypedColumn:
         self._declared = hints.kind
         self._is_verbatim = is_verbatim
         self._is_event_time = hints.is_event_time
+        self._may_widen = hints.may_widen
         self._is_mixed = hints.is_mixed
         self._is_local = hints.is_local
         self._numbers = hints.new_numbers()
@@ -780,7 +786,8 @@ class TypedColumn:
     def _observe_unread(self, texts: pa.Array, first_row: int) -> None:
         if self._declared is None or self._declared.is_text or self._unread_row is not None:
             return
-        if (at := pc.index(_are_read(self._declared, texts), False).as_py()) >= 0:
+        widest = _DOUBLE if self._declared is _LONG and self._may_widen else self._declared
+        if (at := pc.index(_are_read(widest, texts), False).as_py()) >= 0:
             self._unread_row = first_row + at
 
     def conventions(self) -> dict[str, str]:
@@ -801,7 +808,8 @@ class TypedColumn:
         self.kind = None if self.declaration is None else self.declaration.kind
         self.may_lack_times |= self._has_gap or self._texts.may_lack_times or self._numbers.calendar_width is not None
         if self._declared is not None and not self._is_mixed:
-            self._check_declared(self._declared)
+            is_widening = self._declared is _LONG and self._may_widen and not self.facts.rounds_integer
+            self._check_declared(_DOUBLE if is_widening else self._declared)
 
     def _finalize_strings(self, conventions: Mapping[str, str]) -> None:
         try:

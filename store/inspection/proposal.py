@@ -162,6 +162,9 @@ def propose(  # noqa: PLR0913 - the topic's facts and the request's options
     options += [word for one in attributes for word in ("--attribute", f"{one.name}={one.declaration}")]
     text_numbers = _list_text_numbers(attributes, found)
     mark_options = format_text_number_options({*marked, *text_numbers}) if text_numbers else []
+    longs = [one.name for one in attributes if one.declaration.startswith(AttributeType.LONG)]
+    if longs:  # They widen with their first fraction.
+        options += ["--config", f"schema.guessed={msgspec.json.encode(sorted(longs)).decode()}"]
     options += mark_options
     is_change = layout is not None and layout.is_change
     lists_latest = may_list_latest and is_change and not _declares_changes(schema, attributes)

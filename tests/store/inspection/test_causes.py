@@ -4,9 +4,7 @@ import shlex
 
 import pytest
 
-from store.decoding.faults import Fault
 from store.inspection.causes import Unreadable, diagnose
-from store.inspection.fault_reports import advise
 from store.inspection.fix_commands import declare, fix_command, topics_command
 from store.model.schema import Schema
 

@@ -68,9 +68,7 @@ async def check_sums(stream, total=TOTAL):
 
 
 @pytest.mark.parametrize("convert", [None, to_format_8, to_format_7])
-async def test_queries_convert_old_runs_and_only_stale_ones_are_rewritten(
-    tmp_path, monkeypatch, convert
-):
+async def test_queries_convert_old_runs_and_only_stale_ones_are_rewritten(tmp_path, monkeypatch, convert):
     if convert is not None:
         seal_old_runs(monkeypatch, convert)
     async with time_node(tmp_path, FakeClock()) as node:
