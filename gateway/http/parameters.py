@@ -14,6 +14,7 @@ from typing import Final, TypeAlias, TypeVar
 
 from sharding.api.topics import Topic
 from sharding.topics.text_numbers import list_text_numbers
+from store.aggregation.calendar_windows import choose_origin_ms
 from store.errors import InvalidQueryError, InvalidTimeError
 from store.model import time_arguments as times
 from store.model.durations import try_parse_months
@@ -152,12 +153,18 @@ def parse_aggregate_query(parameters: QueryParams, now_ms: int) -> AggregateQuer
             400,
             "origin: not allowed with tz or with month, quarter or year windows, which follow the calendar.",
         )
+    every_ms = None if every is None or months is not None else _parse_window_ms(every)
+    origin_ms = 0
+    if origin is not None:
+        origin_ms = parse_time_ms(origin, "origin", now_ms)
+    elif every_ms is not None and zone is None:
+        origin_ms = choose_origin_ms(every_ms)
     return AggregateQuery(
         span=parse_time_range(parameters, now_ms),
         measures=parse_measures(parameters.get("agg", "count")),
-        every_ms=None if every is None or months is not None else _parse_window_ms(every),
+        every_ms=every_ms,
         every_months=months,
-        origin_ms=0 if origin is None else parse_time_ms(origin, "origin", now_ms),
+        origin_ms=origin_ms,
         zone=None if zone is None else _parse_zone(zone),
         by=_parse_names(parameters.get("by", ""), "by"),
         conditions=parse_conditions(parameters),

@@ -48,3 +48,5 @@ TAKEOVER_MIN_FORMAT: Final = 12
 """A promotion or a restore raises the leader epochs, and copies transactional ids. Rounds omit what has not changed."""
 BACKUP_HOLD_MIN_FORMAT: Final = 12
 """A backup holds back DeleteRecords and compaction."""
+EXACT_AGGREGATES_MIN_FORMAT: Final = 12
+"""No node estimates a percentile or a distinct count, and all align weeks alike, so any may finish an aggregate."""

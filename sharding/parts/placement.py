@@ -1,6 +1,6 @@
 """Decides which nodes can serve which parts of a topic. No other module of this package looks at replica sets."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from store.runs.manifest import SplitManifest
@@ -16,6 +16,8 @@ class PartsNode(TimeNode, Protocol):
     def catalog_position(self) -> int: ...
     @property
     def is_read_only(self) -> bool: ...
+    @property
+    def may_use(self) -> Callable[[int], bool]: ...
 
 
 class Placement:

@@ -30,9 +30,8 @@ from .distinct import DistinctCounts
 from .event_references import ROW_BITS, EventReferences
 from .growable_columns import grow_column
 from .quantiles import GroupQuantiles
-from .sketches import DistinctSketch, QuantileSketch
 from .string_numbers import StringNumbers
-from .value_buffer import BufferedValues
+from .value_buffer import BufferedValues, ValueBuffer
 from .variance import convert_summaries, finish_variances
 
 # The columns of an exported FIRST or LAST state are the timestamp, the partition, the offset and the value.
@@ -46,17 +45,14 @@ class AttributeRows:
 
     states: Mapping[Accumulator, Int64Array]
     strings: Sequence[str] = ()
-    quantiles: BufferedValues[QuantileSketch] | None = None
-    distinct: BufferedValues[DistinctSketch] | None = None
+    quantiles: BufferedValues | None = None
+    distinct: BufferedValues | None = None
 
 
 class AttributeState:
     """The accumulators that an attribute's measures need, and its buffers for quantiles and distinct counts."""
 
-    def __init__(
-        self, name: str, kind: AttributeType, measures: Sequence[Measure], capacity: int, *, is_portable: bool
-    ) -> None:
-        """Create the state. `capacity` limits the values that quantiles or distinct counts buffer."""
+    def __init__(self, name: str, kind: AttributeType, measures: Sequence[Measure], *, is_portable: bool) -> None:
         self.name = name
         self.kind = kind
         self.is_double = kind is AttributeType.DOUBLE
@@ -65,16 +61,20 @@ class AttributeState:
         self.edges = [one for one in EDGES if one in used]
         self._strings = StringNumbers() if kind.is_text and self.edges else None
         ranks = {measure.rank for measure in measures if measure.rank is not None}
-        self.quantiles = GroupQuantiles(ranks, capacity) if ranks else None
+        self.quantiles = GroupQuantiles(ranks) if ranks else None
         has_distinct = any(measure.function is Function.DISTINCT for measure in measures)
-        self.distinct = DistinctCounts(capacity, is_portable=is_portable) if has_distinct else None
+        self.distinct = DistinctCounts(is_portable=is_portable) if has_distinct else None
+
+    @property
+    def buffers(self) -> list[ValueBuffer]:
+        return [aggregator.buffer for aggregator in (self.quantiles, self.distinct) if aggregator is not None]
 
     def reserve(self, capacity: int) -> None:
         if capacity > len(self.states[Accumulator.NULLS]):
             self.states = {one: grow_column(state, capacity) for one, state in self.states.items()}
 
     def buffer_values(self, column: Column, numbers: NDArray[np.int32]) -> None:
-        """Add a column to the buffers, given each row's group or -1 to skip it. Raises QueryTooLargeError."""
+        """Add a column to the buffers, given each row's group or -1 to skip it."""
         if self.quantiles is None and self.distinct is None:
             return
         rows = np.flatnonzero(numbers >= 0 if column.is_null is None else (numbers >= 0) & ~column.is_null)
@@ -135,7 +135,7 @@ class AttributeState:
         return AttributeRows(states)
 
     def merge(self, groups: Int64Array, counts: Int64Array, other: AttributeRows, references: EventReferences) -> None:
-        """Merge the states of other events into distinct groups. Raises QueryTooLargeError."""
+        """Merge the states of other events into distinct groups."""
         for one, state in self.states.items():
             if one not in EDGES:
                 state[groups] = merge_states(one, state[groups], other.states[one], is_double=self.is_double)

@@ -18,10 +18,16 @@ from ..model.blocks import Int64Array
 from ..model.time_zones import DAY_MS, YEARS, find_transitions, try_year
 
 WINDOWS_MAX: Final = 1_000_000
-WEEK_DAYS: Final = 7
-# 1969-12-29, in days since the epoch.
-A_MONDAY: Final = -3
+WEEK_MS: Final = 7 * DAY_MS
+MONDAY_MS: Final = 946_857_600_000
+"""Monday, 2000-01-03, the default origin of DuckDB's `time_bucket`."""
 MONTH_MS: Final = 2_629_746_000
+
+
+def choose_origin_ms(every_ms: int) -> int:
+    """Return the default origin: the epoch, except that whole weeks begin on the Mondays that `time_bucket` takes."""
+    is_weeks = every_ms > 0 and every_ms % WEEK_MS == 0
+    return MONDAY_MS % every_ms if is_weeks else 0
 
 
 class _Transitions(NamedTuple):
@@ -78,7 +84,7 @@ class ZoneClock:
 
 @dataclass(frozen=True, slots=True)
 class DateWindows:
-    """Windows of a whole number of days or months. They are numbered, and window 0 contains 1970-01-01."""
+    """Windows of a whole number of days or months. They are numbered from their origin in 1970."""
 
     clock: ZoneClock
     days: int = 0
@@ -127,7 +133,7 @@ class DateWindows:
 
     @property
     def _first_day(self) -> int:
-        return A_MONDAY if self.days % WEEK_DAYS == 0 else 0
+        return choose_origin_ms(self.days * DAY_MS) // DAY_MS
 
 
 @dataclass(frozen=True, slots=True)

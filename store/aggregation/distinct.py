@@ -7,21 +7,20 @@ import numpy as np
 from ..model.blocks import Column, Int32Array, Int64Array
 from ..model.dictionaries import hash_strings
 from .growable_columns import grow_column
-from .sketches import DistinctSketch
 from .value_buffer import Rows, ValueBuffer
 
 
 class DistinctCounts:
     """Counts the distinct values of one attribute in each group. `finalize` writes the results to `counts`."""
 
-    def __init__(self, capacity: int, *, is_portable: bool = False) -> None:
+    def __init__(self, *, is_portable: bool = False) -> None:
         """Create the state. A portable one hashes strings alike in every process, which is slower."""
-        self.buffer = ValueBuffer(DistinctSketch.of, capacity, is_set=True)
+        self.buffer = ValueBuffer(is_set=True)
         self.counts = np.zeros(0, np.int64)
         self._is_portable = is_portable
 
     def fold(self, numbers: Int32Array, column: Column, rows: Rows) -> None:
-        """Add non-null rows of a column, with the group number of each. Raises QueryTooLargeError."""
+        """Add non-null rows of a column, with the group number of each."""
         self.buffer.add(numbers, self._fingerprints(column, rows))
 
     def finalize(self, group_count: int) -> None:
@@ -29,8 +28,6 @@ class DistinctCounts:
         buffered = self.buffer.drain()
         self.counts = grow_column(self.counts, group_count)
         self.counts[buffered.groups] = buffered.counts
-        for number, sketch in buffered.sketches.items():
-            self.counts[number] = sketch.count
 
     def _fingerprints(self, column: Column, rows: Rows) -> Int64Array:
         """Map values to int64 fingerprints: the number's bits, or a string's hash."""

@@ -22,7 +22,7 @@ from .event_references import EventReferences
 from .fold import FoldInput, fold_blocks, get_columns, select_rows
 from .group_index import GroupIndex
 from .string_numbers import StringNumbers
-from .value_buffer import VALUES_MAX
+from .value_buffer import ValueBudget
 from .windows import FixedWindows, Windows
 
 GROUPS_MAX: Final = 1_000_000
@@ -61,26 +61,23 @@ class GroupRows:
 class GroupTable:
     """A query's groups with their counts and per-attribute aggregates. Events may be added in any order.
 
-    `capacity` is how many events fit between calls of `finalize`, or None if no measure buffers values. Only a portable
-    table may be exported to another process. Every method that adds groups raises QueryTooLargeError if there
-    are more than GROUPS_MAX, or if their keys and accumulators take more than `bytes_max`.
+    `capacity` is how many events always fit between calls of `finalize`, or None if no measure buffers values. Only a
+    portable table may be exported to another process. The methods raise QueryTooLargeError if there are more than
+    GROUPS_MAX groups, if their keys and accumulators take more than `bytes_max`, or if too many values are buffered.
     """
 
     def __init__(self, grouping: Grouping, *, is_portable: bool = False, bytes_max: int | None = None) -> None:
         self.grouping = grouping
         measures = grouping.measures
-        buffering = {(one.attribute, one.function) for one in measures if one.function in BUFFERING_FUNCTIONS}
-        self.capacity = VALUES_MAX // len(buffering) if buffering else None
         self.attributes = {
             name: AttributeState(
-                name,
-                kind,
-                [one for one in measures if one.attribute == name],
-                self.capacity or VALUES_MAX,
-                is_portable=is_portable,
+                name, kind, [one for one in measures if one.attribute == name], is_portable=is_portable
             )
             for name, kind in grouping.kinds.items()
         }
+        buffers = [buffer for attribute in self.attributes.values() for buffer in attribute.buffers]
+        self._budget = ValueBudget(buffers, measures)
+        self.capacity = self._budget.capacity
         state_words = sum([STATE_WORDS[one] for attribute in self.attributes.values() for one in attribute.states])
         self._group_bytes = group_bytes = 8 * (2 + 2 * len(grouping.by) + state_words)
         groups_max = GROUPS_MAX if bytes_max is None else min(GROUPS_MAX, max(1, bytes_max // group_bytes))
@@ -138,6 +135,7 @@ class GroupTable:
             if numbers is not None:
                 for column, own in zip(get_columns(blocks, attribute.name), numbers, strict=True):
                     attribute.buffer_values(column, own)
+                self._budget.check()
         self._release_blocks()
 
     def add_count(self, event_count: int) -> None:
@@ -167,10 +165,12 @@ class GroupTable:
         self._index.counts[groups] += other.counts
         for name, attribute in self.attributes.items():
             attribute.merge(groups, other.counts, other.attributes[name], self._references)
+            self._budget.check()
         self._release_blocks()
 
     def export(self) -> GroupRows:
         """Return all groups for `merge`. The table must not have been finalized, and cannot be used afterwards."""
+        self._budget.check(is_complete=True)
         reserve_memory(len(self) * (EXPORT_COPIES * self._group_bytes + STRING_BYTES * len(self._strings)))
         keys, strings = self._index.keys[: len(self)].copy(), dict[str, list[str]]()
         for i, name in enumerate(self.grouping.by):
@@ -183,6 +183,7 @@ class GroupTable:
 
     def finalize(self) -> None:
         """Finish quantiles and distinct counts for the groups seen so far. Only new groups may follow."""
+        self._budget.check(is_complete=True)
         for attribute in self.attributes.values():
             attribute.finalize(len(self))
 

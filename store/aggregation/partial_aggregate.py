@@ -5,7 +5,7 @@ encoding is the CRC-32 of the rest (4 bytes, big-endian), followed by a MessageP
 little-endian numbers. Decoding validates everything that merging relies on, so a damaged value raises an error.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 from zlib import crc32
@@ -20,8 +20,7 @@ from ..model.schema import AttributeType
 from .accumulators import EDGES, STATE_WORDS, Accumulator
 from .attribute_state import EXPORTED_EDGE_WORDS, AttributeRows, AttributeState
 from .group_table import GROUPS_MAX, Grouping, GroupRows, GroupTable
-from .sketches import DistinctSketch, QuantileSketch
-from .value_buffer import VALUES_MAX, BufferedValues, S
+from .value_buffer import VALUES_MAX, BufferedValues, make_limit_error
 from .variance import COUNT
 
 FORMAT: Final = 1
@@ -58,6 +57,7 @@ class _PackedBuffer(msgspec.Struct, array_like=True, forbid_unknown_fields=True)
     counts: bytes
     values: bytes
     sketches: dict[int, bytes]
+    """The groups that a node of release 0.5 has estimated. This release sends none, and accepts none."""
 
 
 class _PackedAttribute(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -118,7 +118,7 @@ def encode_partial(partial: PartialAggregate) -> bytes:
 def unpack_partial(data: bytes, grouping: Grouping, signature: bytes) -> PartialAggregate:
     """Decode a partial aggregate of the query with this grouping and signature.
 
-    Raises DamagedPartialError.
+    Raises DamagedPartialError or QueryTooLargeError.
     """
     try:
         body = memoryview(data)[CRC_BYTES:]
@@ -166,24 +166,19 @@ def _unpack_strings(strings: Sequence[bytes], name: str) -> list[str]:
     return [one.decode("utf-8", errors) for one in strings]
 
 
-def _pack_buffer(buffer: BufferedValues[S] | None) -> _PackedBuffer | None:
+def _pack_buffer(buffer: BufferedValues | None) -> _PackedBuffer | None:
     if buffer is None:
         return None
-    sketches = {number: sketch.serialize() for number, sketch in buffer.sketches.items()}
     groups, counts = buffer.groups.astype(np.int64), buffer.counts.astype(np.int64)
-    return _PackedBuffer(_pack_words(groups), _pack_words(counts), _pack_words(buffer.values.view(np.int64)), sketches)
+    return _PackedBuffer(_pack_words(groups), _pack_words(counts), _pack_words(buffer.values.view(np.int64)), {})
 
 
-def _unpack_buffer(
-    packed: _PackedBuffer, group_count: int, dtype: type[np.generic], deserialize: Callable[[bytes], S]
-) -> BufferedValues[S]:
+def _unpack_buffer(packed: _PackedBuffer, group_count: int, dtype: type[np.generic]) -> BufferedValues:
     groups, counts, values = (_unpack_words(one) for one in (packed.groups, packed.counts, packed.values))
     _require(len(values) <= VALUES_MAX and len(groups) == len(counts), "a buffer has the wrong size")
     _require(_is_within(counts, VALUES_MAX + 1) and counts.sum() == len(values), "a buffer's counts do not add up")
-    is_known = _is_within(groups, group_count) and all(0 <= number < group_count for number in packed.sketches)
-    _require(is_known, "a buffer names an unknown group")
-    sketches = {number: deserialize(data) for number, data in packed.sketches.items()}
-    return BufferedValues(groups.astype(np.int32), counts.cumsum() - counts, values.view(dtype), sketches)
+    _require(_is_within(groups, group_count), "a buffer names an unknown group")
+    return BufferedValues(groups.astype(np.int32), counts.cumsum() - counts, values.view(dtype))
 
 
 def _unpack_groups(packed: _Packed, grouping: Grouping) -> GroupRows:
@@ -194,6 +189,9 @@ def _unpack_groups(packed: _Packed, grouping: Grouping) -> GroupRows:
     _check_keys(keys, strings, grouping)
     expected = GroupTable(grouping).attributes
     _require(packed.attributes.keys() == expected.keys(), "it has other attributes than the query")
+    buffers = [buffer for own in packed.attributes.values() for buffer in (own.quantiles, own.distinct)]
+    if any(buffer is not None and buffer.sketches for buffer in buffers):
+        raise make_limit_error(grouping.measures)
     attributes = {name: _unpack_attribute(own, expected[name], counts) for name, own in packed.attributes.items()}
     return GroupRows(keys, strings, counts, attributes)
 
@@ -239,6 +237,6 @@ def _unpack_attribute(packed: _PackedAttribute, expected: AttributeState, counts
     return AttributeRows(
         states,
         strings,
-        None if quantiles is None else _unpack_buffer(quantiles, size, np.float64, QuantileSketch.deserialize),
-        None if distinct is None else _unpack_buffer(distinct, size, np.int64, DistinctSketch.deserialize),
+        None if quantiles is None else _unpack_buffer(quantiles, size, np.float64),
+        None if distinct is None else _unpack_buffer(distinct, size, np.int64),
     )

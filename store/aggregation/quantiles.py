@@ -7,7 +7,6 @@ from numpy.typing import NDArray
 
 from ..model.blocks import Int32Array
 from .growable_columns import grow_column
-from .sketches import QuantileSketch
 from .value_buffer import BufferedValues, ValueBuffer
 
 
@@ -17,12 +16,12 @@ class GroupQuantiles:
     `finalize` writes them to `results`.
     """
 
-    def __init__(self, ranks: Iterable[float], capacity: int) -> None:
-        self.buffer = ValueBuffer(QuantileSketch.of, capacity)
+    def __init__(self, ranks: Iterable[float]) -> None:
+        self.buffer = ValueBuffer()
         self.results = {rank: np.zeros(0, np.float64) for rank in ranks}
 
     def fold(self, numbers: Int32Array, values: NDArray[np.generic]) -> None:
-        """Add values, with the group number of each. Raises QueryTooLargeError."""
+        """Add values, with the group number of each."""
         self.buffer.add(numbers, values.astype(np.float64))
 
     def finalize(self, group_count: int) -> None:
@@ -31,11 +30,9 @@ class GroupQuantiles:
         self.results = {rank: grow_column(found, group_count) for rank, found in self.results.items()}
         for rank, found in self.results.items():
             found[buffered.groups] = _interpolate(buffered, rank)
-            for number, sketch in buffered.sketches.items():
-                found[number] = sketch.at(rank)
 
 
-def _interpolate(buffered: BufferedValues[QuantileSketch], rank: float) -> NDArray[np.float64]:
+def _interpolate(buffered: BufferedValues, rank: float) -> NDArray[np.float64]:
     values = buffered.values.astype(np.float64, copy=False)
     positions = (buffered.counts - 1) * rank
     below = np.floor(positions).astype(np.int64)

@@ -1,49 +1,27 @@
-"""Buffers values by group for quantiles and distinct counts: exactly while they fit, and then in sketches.
+"""Buffers values by group for quantiles and distinct counts, which are exact or fail."""
 
-When the buffer is full, each group with more than `detail` values moves into a sketch, whose size stays at about that
-many values. If that frees too little, the detail of all sketches is halved, down to DETAIL_MIN.
-"""
-
-from collections.abc import Callable, Mapping
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, Protocol, Self, TypeVar
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ..errors import QueryTooLargeError
 from ..limits.nonblocking import reserve_memory
-from ..model.blocks import BoolArray, Int32Array, Int64Array
+from ..model.blocks import Int32Array, Int64Array
+from ..model.queries import Function, Measure
 
-# The limit for all measures of a query together. A value takes 12 bytes, and twice that during sorting.
-SORTED_VALUE_BYTES: Final = 32
+# The limit for all measures of a query together. A value takes 12 bytes, and more during sorting.
 VALUES_MAX: Final = 1 << 23
-DETAIL_MAX: Final = 4_096
-DETAIL_MIN: Final = 256
+SORTED_VALUE_BYTES: Final = 32
 
 Rows = NDArray[np.intp]
 
 
-class Sketch(Protocol):
-    """A bounded, approximate summary of many values."""
-
-    @property
-    def size(self) -> int:
-        """The memory that the sketch uses, as an equivalent number of values."""
-        ...
-
-    def add(self, values: NDArray[np.generic], /) -> None: ...
-    def merge(self, other: Self, /) -> None: ...
-    def coarsen(self, detail: int, /) -> Self: ...
-    def serialize(self) -> bytes: ...
-
-
-S = TypeVar("S", bound=Sketch)
-
-
 @dataclass(frozen=True, slots=True)
-class BufferedValues(Generic[S]):
-    """The contents of a `ValueBuffer`. Each group is either in `groups`, with exact values, or in `sketches`.
+class BufferedValues:
+    """The contents of a `ValueBuffer`.
 
     `values` are sorted within each group, and those of `groups[i]` begin at `starts[i]`.
     """
@@ -51,84 +29,52 @@ class BufferedValues(Generic[S]):
     groups: Int32Array
     starts: Rows
     values: NDArray[np.generic]
-    sketches: Mapping[int, S]
 
     @property
     def counts(self) -> Rows:
         return np.diff(self.starts, append=len(self.values))
 
 
-class ValueBuffer(Generic[S]):
-    """A bounded buffer of values by group. With `is_set`, equal values in a group are stored once."""
+class ValueBuffer:
+    """Values by group. With `is_set`, equal values in a group count once. A `ValueBudget` limits its size."""
 
-    def __init__(self, new_sketch: Callable[[int], S], capacity: int, *, is_set: bool = False) -> None:
-        self._new_sketch = new_sketch
-        self._capacity = capacity
+    def __init__(self, *, is_set: bool = False) -> None:
         self._is_set = is_set
         self._parts: list[tuple[Int32Array, NDArray[np.generic]]] = []
         self._count = 0
-        self._sketches: dict[int, S] = {}
-        self._sketched_size = 0
-        self._detail = DETAIL_MAX
+        self._unique_count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    @property
+    def needed_count(self) -> int:
+        """How many values will at least remain after `remove_duplicates`."""
+        return self._unique_count if self._is_set else self._count
 
     def add(self, numbers: Int32Array, values: NDArray[np.generic]) -> None:
-        """Add values, with the group number of each. Raises QueryTooLargeError."""
+        """Add values, with the group number of each."""
         if len(values):
             self._parts.append((numbers.astype(np.int32, copy=False), values))
         self._count += len(values)
-        if self._count + self._sketched_size > self._capacity:
-            self._shrink()
 
-    def merge(self, groups: Int64Array, other: BufferedValues[S]) -> None:
-        """Add the contents of another buffer, whose group `i` is `groups[i]` here. Raises QueryTooLargeError."""
-        for own_number, sketch in other.sketches.items():
-            number = int(groups[own_number])
-            if number not in self._sketches:
-                self._sketches[number] = self._new_sketch(self._detail)
-            self._sketches[number].merge(sketch)
-        self._sketched_size = sum(sketch.size for sketch in self._sketches.values())
+    def merge(self, groups: Int64Array, other: BufferedValues) -> None:
+        """Add the contents of another buffer, whose group `i` is `groups[i]` here."""
         self.add(np.repeat(groups[other.groups].astype(np.int32), other.counts), other.values)
 
-    def drain(self) -> BufferedValues[S]:
-        """Return all buffered values and sketches, and empty the buffer."""
+    def remove_duplicates(self) -> None:
+        if self._count > self.needed_count:
+            numbers, values = self._sort()
+            self._parts = [(numbers, values)]
+            self._count = self._unique_count = len(values)
+
+    def drain(self) -> BufferedValues:
+        """Return all buffered values, and empty the buffer."""
         numbers, values = self._sort()
-        if self._sketches:
-            numbers, values = self._move_to_sketches(numbers, values, np.isin(numbers, list(self._sketches)))
-        sketches, self._sketches = self._sketches, {}
-        self._parts, self._count, self._sketched_size, self._detail = [], 0, 0, DETAIL_MAX
+        self._parts = []
+        self._count = self._unique_count = 0
         starts = _starts(numbers)
-        return BufferedValues(numbers[starts], starts, values, sketches)
-
-    def _shrink(self) -> None:
-        """Move groups into sketches until the buffer is at most half full, so that it is not sorted again soon."""
-        numbers, values = self._sort()
-        while len(values) + self._sketched_size > self._capacity // 2:
-            counts = np.diff(_starts(numbers), append=len(numbers))
-            is_large = np.repeat(counts > self._detail, counts) | np.isin(numbers, list(self._sketches))
-            if is_large.any():
-                numbers, values = self._move_to_sketches(numbers, values, is_large)
-            elif self._detail > DETAIL_MIN:
-                self._detail //= 2
-                self._sketches = {number: one.coarsen(self._detail) for number, one in self._sketches.items()}
-            else:
-                raise QueryTooLargeError(
-                    f"Quantiles and distinct counts need more than {self._capacity:,} values in memory, in too many"
-                    " groups. Use shorter windows or a shorter time range."
-                )
-            self._sketched_size = sum(sketch.size for sketch in self._sketches.values())
-        self._parts, self._count = [(numbers, values)], len(values)
-
-    def _move_to_sketches(
-        self, numbers: Int32Array, values: NDArray[np.generic], is_large: BoolArray
-    ) -> tuple[Int32Array, NDArray[np.generic]]:
-        """Move the values that `is_large` marks into their groups' sketches, and return the rest."""
-        moved_numbers, moved = numbers[is_large], values[is_large]
-        starts = _starts(moved_numbers)
-        for number, part in zip(moved_numbers[starts].tolist(), np.split(moved, starts)[1:], strict=True):
-            if number not in self._sketches:
-                self._sketches[number] = self._new_sketch(self._detail)
-            self._sketches[number].add(part)
-        return numbers[~is_large], values[~is_large]
+        return BufferedValues(numbers[starts], starts, values)
 
     def _sort(self) -> tuple[Int32Array, NDArray[np.generic]]:
         """Return the buffered group numbers and values, sorted by group and then by value."""
@@ -146,6 +92,60 @@ class ValueBuffer(Generic[S]):
         is_first = np.ones(len(values), np.bool_)
         is_first[1:] = (values[1:] != values[:-1]) | (numbers[1:] != numbers[:-1])
         return numbers[is_first], values[is_first]
+
+
+class ValueBudget:
+    """The limit on the values of a query's buffers, of which each takes as much as it needs."""
+
+    def __init__(self, buffers: Sequence[ValueBuffer], measures: Sequence[Measure]) -> None:
+        self._buffers = buffers
+        self._measures = measures
+
+    @property
+    def capacity(self) -> int | None:
+        """How many events always fit, or None if there is no buffer."""
+        return VALUES_MAX // len(self._buffers) if self._buffers else None
+
+    def check(self, *, is_complete: bool = False) -> None:
+        """Raise QueryTooLargeError if the buffers need more than VALUES_MAX values.
+
+        Until they are complete, sets may hold some more, so that a nearly full one is not sorted after every batch.
+        """
+        count = sum(map(len, self._buffers))
+        if count <= VALUES_MAX:
+            return
+        needed_count = self._count_needed()
+        may_wait = not is_complete and count - needed_count <= VALUES_MAX // 2
+        if needed_count <= VALUES_MAX and not may_wait:
+            for buffer in self._buffers:
+                buffer.remove_duplicates()
+        if self._count_needed() > VALUES_MAX:
+            raise make_limit_error(self._measures)
+
+    def _count_needed(self) -> int:
+        return sum(buffer.needed_count for buffer in self._buffers)
+
+
+def make_limit_error(measures: Sequence[Measure]) -> QueryTooLargeError:
+    """Build the error for too many values, with SQL's forms of the first quantile and the first distinct count."""
+    exact: dict[Function, str] = {}
+    approximate: dict[Function, str] = {}
+    for measure in measures:
+        if measure.attribute is None or measure.function in exact:
+            continue
+        # SQL needs quotes around more names than `aggregate` does, such as `order` and `a.b`.
+        name = '"' + measure.attribute.replace('"', '""') + '"'
+        if measure.function is Function.QUANTILE:
+            exact[measure.function] = f"`quantile_cont({name}, {measure.rank})`"
+            approximate[measure.function] = f"`approx_quantile({name}, {measure.rank})`"
+        elif measure.function is Function.DISTINCT:
+            exact[measure.function] = f"`count(DISTINCT {name})`"
+            approximate[measure.function] = f"`approx_count_distinct({name})`"
+    return QueryTooLargeError(
+        f"The percentiles and distinct counts need more than {VALUES_MAX:,} values in memory. Query a shorter time"
+        f" range or fewer attributes, or use SQL: {' and '.join(exact.values())} for an exact result, or"
+        f" {' and '.join(approximate.values())} for an estimate, which needs little memory."
+    )
 
 
 def _starts(numbers: Int32Array) -> Rows:

@@ -1,8 +1,8 @@
 """Executes an aggregate query in parts, such as one per node: aggregate, merge and finish.
 
 Each part's sources must be disjoint from the others'. Any division gives the result of `aggregate` over all sources,
-except for the last bits of variances and for estimates. Quantiles and distinct counts keep their values until the end,
-so their budget applies to the whole time range, whereas `aggregate` applies it to each window.
+except for the last bits of variances. Quantiles and distinct counts keep their values until the end, so their
+budget applies to the whole time range, whereas `aggregate` applies it to each window.
 """
 
 from collections.abc import Sequence

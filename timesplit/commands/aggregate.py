@@ -34,10 +34,10 @@ BUILTIN_COLUMNS = frozenset({*WINDOW, "count", "_unsettled", "_key", "_partition
 )
 @click.option(
     "--origin",
-    help="Time to which windows are aligned, such as 2026-01-05 for weeks that start on Monday. Default:"
-    " 1970-01-01T00:00:00Z.",
+    help="Time to which windows are aligned, such as 2026-01-04 for weeks that start on Sunday. Default: a Monday"
+    " for whole weeks, and otherwise 1970-01-01T00:00:00Z.",
 )
-@click.option("--tz", help="Time zone to align windows to, such as Europe/Berlin. Weeks then start on Monday.")
+@click.option("--tz", help="Time zone to align windows to, such as Europe/Berlin.")
 @click.option("--by", help="Attributes to group by, comma-separated.")
 @click.option("--where", help="Filter, such as \"origin in ('JFK','LGA') and (dep_delay>=60 or dep_delay=null)\".")
 @click.option("--find", help="Include only records that contain this text (case-insensitive).")

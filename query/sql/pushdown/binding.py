@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from datetime import UTC, tzinfo
 from typing import Final, NamedTuple, TypedDict
 
+from store.aggregation.calendar_windows import MONDAY_MS, WEEK_MS
 from store.errors import InvalidQueryError, InvalidTimeError
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, AnyOf, Condition, EventsQuery, Function, Measure, Order
@@ -26,7 +27,7 @@ from .plans import (
     TimeWindow,
     WindowWidth,
 )
-from .windows import HOUR_MS, MONDAY_MS, WEEK_MS
+from .windows import HOUR_MS
 
 ORIGIN_OFFSET_MONTHS: Final = 360
 """The months between 1970, the store's origin for month windows, and 2000, the origin of `time_bucket`."""

@@ -7,6 +7,7 @@ from fractions import Fraction
 from itertools import pairwise
 from typing import Final
 
+from store.aggregation.calendar_windows import MONDAY_MS, WEEK_MS
 from store.model.events import TimeRange
 from store.model.schema import AttributeType
 from store.model.time_zones import DAY_MS, find_transitions, try_year
@@ -35,9 +36,6 @@ from .plans import NotPushableError, Scope, TimeWindow, WindowWidth, find_column
 
 MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 3_600_000
-WEEK_MS: Final = 7 * DAY_MS
-MONDAY_MS: Final = 946_857_600_000
-"""Monday, 2000-01-03, the default origin of DuckDB's `time_bucket`."""
 YEARS_MAX: Final = 200
 """The maximum number of years for which a time zone's clock changes are checked."""
 FACTOR_MAX: Final = 1 << 31

@@ -137,6 +137,17 @@ async def test_a_node_without_a_replica_knows_when_each_partition_was_last_appen
             read_in_parts(monkeypatch)
 
 
+async def test_a_node_that_may_estimate_returns_only_partial_aggregates(tmp_path, monkeypatch):
+    async with query_cluster(tmp_path, 2) as nodes:
+        await nodes.create_on("s", [[1]] * 2, schema=SCHEMA)
+        await nodes.write("s", 20, 1_000, 4_000)
+        queries = AGGREGATES[1:]
+        tables = [(await nodes.stream(1, "s").aggregate(query)).table for query in queries]
+        monkeypatch.setattr(topic_read, "EXACT_AGGREGATES_MIN_FORMAT", 1_000)
+        monkeypatch.setattr("sharding.parts.operations.aggregate_table", None)
+        assert [(await nodes.stream(2, "s").aggregate(query)).table for query in queries] == tables
+
+
 async def remove_some(nodes, name):
     """Delete the first records of partition 1, and erase a key."""
     await (await nodes.wait_for_leader(name, 1)).partition(name, 1).raise_log_start(10)

@@ -643,9 +643,9 @@ def test_events_are_found_by_a_text_anywhere_in_the_record(world, order):
 
 
 def test_windows_that_do_not_fit_in_memory_together_are_computed_in_turn(world, monkeypatch):
-    """The results stay exact, because no sketch is used."""
-    monkeypatch.setattr("store.aggregation.group_table.VALUES_MAX", 700 * len(BUFFERING_MEASURES))
-    monkeypatch.setattr("store.aggregation.value_buffer.ValueBuffer._move_to_sketches", None)
+    monkeypatch.setattr("store.aggregation.value_buffer.VALUES_MAX", 700 * len(BUFFERING_MEASURES))
+    with pytest.raises(QueryTooLargeError, match="approx_quantile"):
+        aggregate_table(world.scan_plan(), AggregateQuery(measures=BUFFERING_MEASURES))
     found = to_rows(aggregate_table(world.scan_plan(), AggregateQuery(measures=BUFFERING_MEASURES, every_ms=500)))
     windows: dict[int, list[Trade]] = {}
     for event in world.events:

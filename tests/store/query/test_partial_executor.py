@@ -4,13 +4,14 @@ import random
 from zlib import crc32
 from zoneinfo import ZoneInfo
 
+import msgspec
 import numpy as np
 import pytest
 from msgspec.structs import replace
 
 from store.aggregation.distinct import DistinctCounts
 from store.aggregation.partial_aggregate import CRC_BYTES, encode_partial
-from store.errors import DamagedPartialError, InvalidQueryError
+from store.errors import DamagedPartialError, InvalidQueryError, QueryTooLargeError
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.blocks import Column
 from store.model.queries import AggregateQuery, Complete, Condition, Fill, Function, Measure
@@ -61,23 +62,34 @@ def test_any_division_of_the_sources_merges_to_the_same_result(world, query):  #
             assert found[name].to_pylist() == close, name
 
 
-def test_sketches_are_sent_and_merged(world, monkeypatch):  # noqa: F811
-    query = AggregateQuery(
-        measures=[Measure(Function.QUANTILE, "price", "p50", 0.5), Measure(Function.DISTINCT, "price")]
-    )
-    prices = np.array([event.price for event in world.events if event.price is not None])
-    monkeypatch.setattr("store.aggregation.group_table.VALUES_MAX", 2 * 1600)
+@pytest.mark.parametrize(
+    "measure", [Measure(Function.QUANTILE, "price", "p50", 0.5), Measure(Function.DISTINCT, "price")]
+)
+def test_parts_that_fit_only_separately_are_rejected(world, monkeypatch, measure):  # noqa: F811
+    query = AggregateQuery(measures=[measure])
+    prices = [event.price for event in world.events if event.price is not None]
+    needed_count = len(prices if measure.function is Function.QUANTILE else set(prices))
     partials = divide(world, query, random.Random(1), 2)
-    assert any(one.groups.attributes["price"].quantiles.sketches for one in partials)
-    assert any(one.groups.attributes["price"].distinct.sketches for one in partials)
-    (row,) = finish(query, partials).to_pylist()
-    # This is many times the error of a sketch.
-    assert (prices <= row["p50(price)"]).mean() == pytest.approx(0.5, abs=0.1)
-    assert row["distinct(price)"] == pytest.approx(len(set(prices)), rel=0.1)
+    monkeypatch.setattr("store.aggregation.value_buffer.VALUES_MAX", needed_count)
+    assert finish(query, partials) == aggregate_table(world.scan_plan(), query)
+    monkeypatch.setattr("store.aggregation.value_buffer.VALUES_MAX", needed_count - 1)
+    with pytest.raises(QueryTooLargeError, match="approx_"):
+        finish(query, partials)
+
+
+def test_a_sketch_from_the_previous_release_is_rejected_like_too_many_values(world):  # noqa: F811
+    query = AggregateQuery(measures=[Measure(Function.QUANTILE, "price", "p50", 0.5)])
+    packed = msgspec.msgpack.decode(encode_partial(aggregate_partial(world.scan_plan(), query))[CRC_BYTES:])
+    _, _, quantiles, _ = packed[-1]["price"]
+    assert quantiles[-1] == {}
+    quantiles[-1] = {0: b"KLL1"}
+    body = msgspec.msgpack.encode(packed)
+    with pytest.raises(QueryTooLargeError, match="approx_quantile"):
+        decode_partial(query, SCHEMA, crc32(body).to_bytes(CRC_BYTES) + body)
 
 
 def test_strings_have_the_same_fingerprint_in_every_process():
-    counts = DistinctCounts(10, is_portable=True)
+    counts = DistinctCounts(is_portable=True)
     counts.fold(np.zeros(1, np.int32), Column(np.zeros(1, np.int32), None, ["a"]), np.arange(1))
     assert counts.buffer.drain().values.tolist() == [4_681_665_781_835_383_343]
 

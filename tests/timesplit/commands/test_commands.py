@@ -647,7 +647,7 @@ def test_times_are_shown_and_parsed_in_the_requested_zone(run: Run, monkeypatch:
         assert "2023-11-14 22:13:20Z" in run("events", "trades", "--limit", "1").out
         assert "2023-11-15 07:13:20+09:00" in run("splits", "trades", "--local").out
         shown = run("aggregate", "trades", "count", "--every", "1w", "--local").out
-        assert "2023-11-09 09:00:00+09:00" in shown
+        assert "2023-11-13 09:00:00+09:00" in shown
         assert run("events", "trades", "--from", "2023-11-15 07:16:39+09:00", "--json").out.count("\n") == 1
     finally:
         monkeypatch.undo()
