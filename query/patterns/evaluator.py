@@ -1,17 +1,26 @@
 """Compiles expression trees to `cep` expressions over an event and the partial match. Does no I/O."""
 
 from collections.abc import Callable, Mapping, Sequence
+from fractions import Fraction
+from functools import partial, reduce
 from typing import Any, Final, cast
 
 from cep.model.events import Attributes
-from cep.model.expressions import Expression, col
+from cep.model.events import Value as EventValue
+from cep.model.expressions import Compute, Expression, col
 from cep.model.patterns import Condition, MatchSoFar
 from store.errors import InvalidQueryError
+from store.model.grammar import COMPARISONS
+from store.model.schema import AttributeType
 
+from ..decimals import EXACT_CONTEXT
+from .scalar_values import order_nan_last
 from .syntax_tree import (
+    EDGES,
     Attribute,
     Conditional,
     Constant,
+    DecimalType,
     ExpressionTree,
     FunctionCall,
     MatchAggregate,
@@ -20,6 +29,7 @@ from .syntax_tree import (
     Value,
     can_fail,
     depends_on_match,
+    get_operands,
 )
 
 POSITION_FIELDS: Final = ("_ts", "_stream", "_partition", "_offset")
@@ -39,9 +49,14 @@ _OPERATORS: Final[Mapping[str, Callable[[Any, Any], Expression]]] = {
 _AGGREGATES: Final[Mapping[str, Callable[[Sequence[Any]], Value]]] = {
     "count": len,
     "sum": sum,
-    "min": min,
-    "max": max,
+    "min": partial(min, key=order_nan_last),
+    "max": partial(max, key=order_nan_last),
     "mean": lambda numbers: sum(numbers) / len(numbers),
+}
+_DECIMAL_AGGREGATES: Final[Mapping[str, Callable[[Sequence[Any]], Value]]] = {
+    **_AGGREGATES,
+    "sum": partial(reduce, EXACT_CONTEXT.add),
+    "mean": lambda numbers: float(Fraction(reduce(EXACT_CONTEXT.add, numbers)) / len(numbers)),
 }
 
 
@@ -96,7 +111,7 @@ def compile_condition(tree: ExpressionTree, step: str) -> Condition:
     return lambda event, match: compute(cast("Attributes", MatchContext(event, match, step)))
 
 
-def compile_measure(tree: ExpressionTree) -> Callable[[MatchSoFar], Value]:
+def compile_measure(tree: ExpressionTree) -> Callable[[MatchSoFar], EventValue]:
     """Compile an expression tree to a function that computes a value from a complete match."""
     compute = compile_expression(tree).compute
     return lambda match: compute(cast("Attributes", MatchContext(None, match)))
@@ -105,7 +120,7 @@ def compile_measure(tree: ExpressionTree) -> Callable[[MatchSoFar], Value]:
 def compile_expression(tree: ExpressionTree) -> Expression:
     match tree:
         case Constant(value):
-            return Expression(repr(value), lambda _: value)
+            return _make_expression(repr(value), lambda _: value)
         case Attribute(name):
             return col(name)
         case PreviousAttribute():
@@ -120,6 +135,11 @@ def compile_expression(tree: ExpressionTree) -> Expression:
             return _compile_conditional(tree)
 
 
+def _make_expression(text: str, compute: Callable[[Attributes], Value]) -> Expression:
+    """Wrap a function for `cep`, which knows no decimals. It only compares them, because they never are results."""
+    return Expression(text, cast("Compute", compute))
+
+
 def _compile_operation(operator: str, operands: Sequence[ExpressionTree]) -> Expression:
     if operator in {"and", "or"}:
         left, right = map(compile_expression, operands)
@@ -131,13 +151,32 @@ def _compile_operation(operator: str, operands: Sequence[ExpressionTree]) -> Exp
     if operator == "is null":
         return compile_expression(operands[0]).is_null()
     left, right = operands
+    if operator in COMPARISONS and (_may_be_nan(left) or _may_be_nan(right)):
+        return _OPERATORS[operator](_compile_sort_key(left), _compile_sort_key(right))
     # Comparing an attribute with a plain value is faster than comparing it with an expression.
     value = right.value if isinstance(right, Constant) else None
     return _OPERATORS[operator](compile_expression(left), compile_expression(right) if value is None else value)
 
 
+def _may_be_nan(tree: ExpressionTree) -> bool:
+    """Return whether an expression computes a double. Attributes and literals are never NaN."""
+    if isinstance(tree, MatchAggregate) and tree.argument is not None and tree.function in EDGES:
+        return _may_be_nan(tree.argument)
+    return tree.kind is AttributeType.DOUBLE and bool(get_operands(tree))
+
+
+def _compile_sort_key(tree: ExpressionTree) -> Expression:
+    read = compile_expression(tree).compute
+
+    def compute(context: Attributes) -> object:
+        value = read(context)
+        return None if value is None else order_nan_last(value)
+
+    return Expression("sort key", cast("Compute", compute))
+
+
 def _compile_guarded(left: Expression, right: Expression, *, is_or: bool) -> Expression:
-    """Compile AND or OR so that a decisive left side keeps a cast on the right side from failing."""
+    """Compile AND or OR so that a decisive left side keeps a call on the right side from failing."""
     first, second = left.compute, right.compute
 
     def compute(context: Attributes) -> Value:
@@ -145,7 +184,7 @@ def _compile_guarded(left: Expression, right: Expression, *, is_or: bool) -> Exp
             return is_or
         return None if one is None or other is None else not is_or
 
-    return Expression("or" if is_or else "and", compute)
+    return _make_expression("or" if is_or else "and", compute)
 
 
 def _compile_call(tree: FunctionCall) -> Expression:
@@ -159,7 +198,7 @@ def _compile_call(tree: FunctionCall) -> Expression:
         except OverflowError as error:
             raise InvalidQueryError(f"An argument of {tree.function}() is too large for a double.") from error
 
-    return Expression(tree.function, compute)
+    return _make_expression(tree.function, compute)
 
 
 def _compile_conditional(tree: Conditional) -> Expression:
@@ -175,7 +214,7 @@ def _compile_conditional(tree: Conditional) -> Expression:
                 return result(context)
         return operands[-1](context) if len(operands) % 2 else None
 
-    return Expression(tree.function, case if tree.function == "case" else coalesce)
+    return _make_expression(tree.function, case if tree.function == "case" else coalesce)
 
 
 def _compile_aggregate(tree: MatchAggregate) -> Expression:
@@ -187,6 +226,7 @@ def _compile_aggregate(tree: MatchAggregate) -> Expression:
     if tree.argument is None:
         return Expression(function, lambda context: len(events(context)))
     read = compile_expression(tree.argument).compute
+    aggregates = _DECIMAL_AGGREGATES if isinstance(tree.argument.kind, DecimalType) else _AGGREGATES
 
     def first(context: Attributes) -> Value:
         return read(found[offset]) if offset < len(found := events(context)) else None
@@ -197,9 +237,9 @@ def _compile_aggregate(tree: MatchAggregate) -> Expression:
 
     def fold(context: Attributes) -> Value:
         values: list[Any] = [value for event in events(context) if (value := read(event)) is not None]
-        return _AGGREGATES[function](values) if values or function == "count" else None
+        return aggregates[function](values) if values or function == "count" else None
 
-    return Expression(function, {"first": first, "last": last}.get(function, fold))
+    return _make_expression(function, {"first": first, "last": last}.get(function, fold))
 
 
 def _get_position(event: Attributes) -> tuple[Any, ...]:

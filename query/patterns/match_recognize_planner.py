@@ -24,6 +24,7 @@ from .syntax_tree import (
     compares_with_null,
     depends_on_match,
     find_ordered_texts,
+    get_column_type,
     list_attributes,
     list_previous,
 )
@@ -39,7 +40,13 @@ def plan_match_recognize(query: CepQuery, spec: RecognizeSpec, attributes: Mappi
         raise InvalidQueryError(
             f"DEFINE names the variable {unused}, which is not in PATTERN: {suggest_name(unused, pattern.variables)}"
         )
-    names = NameScope(attributes, pattern.variables, spec.now_ms)
+    names = NameScope(
+        attributes,
+        pattern.variables,
+        spec.now_ms,
+        is_postgresql=spec.is_postgresql,
+        rejects_zero_divisor=spec.rejects_zero_divisor,
+    )
     trees = {
         name: _parse_clause(f"DEFINE {name}", text, replace(names, current_step=name), is_condition=True)
         for name, text in spec.define.items()
@@ -65,7 +72,7 @@ def plan_match_recognize(query: CepQuery, spec: RecognizeSpec, attributes: Mappi
         first=[compile_expression(trees[one]) for one in first or ()] if can_prefilter else None,
     )
     columns: dict[str, ColumnKind] = {name: attributes[name] for name in query.by}
-    columns |= {name: tree.kind or AttributeType.STRING for name, tree in measures.items()}
+    columns |= {name: get_column_type(tree) for name, tree in measures.items()}
     if not columns:
         raise InvalidQueryError(
             "MATCH_RECOGNIZE needs MEASURES or PARTITION BY, because its result would otherwise have no columns."

@@ -9,6 +9,7 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from decimal import Decimal
 from itertools import islice
 from typing import Final
 
@@ -20,12 +21,15 @@ from store.model.name_suggestions import suggest_name
 from store.model.schema import AttributeType
 from store.runs.predicate_pushdown import NO_SCHEMA
 
-from .scalar_functions import FUNCTION_SYNONYMS, SCALAR_FUNCTIONS, make_call, make_case, make_cast
+from ..number_texts import DECIMAL_DIGITS_MAX
+from .postgres_differences import check_postgres_call
+from .scalar_functions import FUNCTION_SYNONYMS, SCALAR_FUNCTIONS, make_call, make_case, make_cast, reject_zero_divisor
 from .syntax_tree import (
     EDGES,
     FOLDS,
     Attribute,
     Constant,
+    DecimalType,
     ExpressionTree,
     MatchAggregate,
     get_operands,
@@ -33,6 +37,7 @@ from .syntax_tree import (
     make_operation,
     make_previous,
     parse_time_constant,
+    replace_decimal,
 )
 
 CHARACTERS_MAX: Final = 8_192
@@ -48,7 +53,6 @@ PREVIOUS: Final = "prev"
 _CAST_FUNCTIONS: Final = ("cast", "try_cast")
 FUNCTIONS: Final = (*sorted(EDGES), *sorted(FOLDS), PREVIOUS, *SCALAR_FUNCTIONS, *_CAST_FUNCTIONS)
 _SYNONYMS: Final = {"avg": "mean", **FUNCTION_SYNONYMS}
-_FUNCTION_OPERATORS: Final = {"%": "mod", "||": "||"}
 _KEYWORDS: Final = frozenset(("and", "or", "not", "is", "in", "between"))
 _CONSTANTS: Final[Mapping[str, Constant]] = {
     "true": Constant(True, AttributeType.BOOLEAN),
@@ -66,13 +70,15 @@ class NameScope:
     """The names that an expression may use: attributes with their types, and pattern steps.
 
     `now_ms` is set only for SQL, where names are case-insensitive. `current_step` is the step whose condition is being
-    parsed.
+    parsed. `RecognizeSpec` describes the other fields.
     """
 
     attributes: Mapping[str, AttributeType]
     steps: Sequence[str] = ()
     now_ms: int | None = None
     current_step: str | None = None
+    is_postgresql: bool = False
+    rejects_zero_divisor: bool = False
 
     def resolve_attribute(self, name: str) -> str:
         """Resolve an attribute name to its declared spelling. Raises: InvalidQueryError if it is unknown."""
@@ -95,11 +101,11 @@ class NameScope:
 
 
 def parse_expression(text: str, names: NameScope) -> ExpressionTree:
-    """Parse and type-check an expression. Raises: InvalidQueryError."""
+    """Parse and type-check an expression, whose result is a double instead of a decimal. Raises: InvalidQueryError."""
     if len(text) > CHARACTERS_MAX:
         raise InvalidQueryError(f"The expression has {len(text)} characters, but at most {CHARACTERS_MAX} are allowed.")
     parser = _ExpressionParser(text, names)
-    return parser.check_size(parser.parse(), 0)
+    return replace_decimal(parser.check_size(parser.parse(), 0))
 
 
 def parse_condition(text: str, names: NameScope) -> ExpressionTree:
@@ -146,13 +152,19 @@ class _ExpressionParser(Parser[ExpressionTree]):
                 return _join_balanced("or", [make_operation("=", left, one) for one in values])
             case "between", (left, lower, upper):
                 return make_operation("and", make_operation(">=", left, lower), make_operation("<=", left, upper))
-            case "negative", (Constant(int() | float() as value, kind),) if not isinstance(value, bool):
-                return Constant(-value, kind)
-            case "negative", _:
-                return make_operation("-", Constant(0, AttributeType.LONG), *operands)
+            case "negative", (operand,):
+                return _negate(operand)
+            case "/" | "%" | "||", _:
+                return self._build_call("mod" if operator == "%" else operator, operands)
             case _:
-                function = _FUNCTION_OPERATORS.get(operator)
-                return make_operation(operator, *operands) if function is None else make_call(function, operands)
+                return make_operation(operator, *operands)
+
+    def _build_call(self, name: str, arguments: Sequence[ExpressionTree]) -> ExpressionTree:
+        tree = make_operation(name, *arguments) if name == "/" else make_call(name, arguments)
+        if self._names.is_postgresql:
+            check_postgres_call(name, arguments)
+        has_divisor = name in {"/", "mod"}
+        return reject_zero_divisor(tree) if has_divisor and self._names.rejects_zero_divisor else tree
 
     def _parse_operand(self) -> ExpressionTree:
         # SQL's prefixes FINAL and RUNNING have no effect.
@@ -164,11 +176,7 @@ class _ExpressionParser(Parser[ExpressionTree]):
             raise self._make_expected_error("a value")
         token = self._advance()
         if token.kind == "number":
-            if len(token.text) > DIGITS_MAX:
-                raise InvalidQueryError(f"A number has {len(token.text)} digits, but at most {DIGITS_MAX} are allowed.")
-            is_integer = token.text.isdecimal()
-            value = int(token.text) if is_integer else float(token.text)
-            return Constant(value, AttributeType.LONG if is_integer else AttributeType.DOUBLE)
+            return _parse_number(token.text)
         if token.kind == "text":
             return Constant(token.text[1:-1].replace("''", "'"), AttributeType.STRING)
         # `case` is not reserved, because it may be the name of an attribute.
@@ -237,7 +245,7 @@ class _ExpressionParser(Parser[ExpressionTree]):
             arguments = [self._parse()]
             while self._accept(",") or (word == "substring" and self._accept("from" if len(arguments) == 1 else "for")):
                 arguments.append(self._parse())
-            tree = make_call(word, arguments)
+            tree = self._build_call(word, arguments)
         elif word not in FUNCTIONS:
             raise InvalidQueryError(f"Unknown function {token.text}(): {suggest_name(word, FUNCTIONS)}")
         elif self._argument_steps is not None:
@@ -258,7 +266,10 @@ class _ExpressionParser(Parser[ExpressionTree]):
         target = self._advance().text.lower()
         if target == "double":
             self._accept("precision")
-        return make_cast(tree, target, is_try=word == "try_cast")
+        cast = make_cast(tree, target, is_try=word == "try_cast")
+        if self._names.is_postgresql and cast.kind is AttributeType.STRING:
+            check_postgres_call("text", [tree])
+        return cast
 
     def _parse_aggregate(self, word: str) -> MatchAggregate:
         if word == "count" and self._accept("*"):
@@ -321,6 +332,30 @@ class _ExpressionParser(Parser[ExpressionTree]):
 
     def _make_error(self, cause: str) -> InvalidQueryError:
         return InvalidQueryError(f"Syntax error in {self._text!r}: {cause}")
+
+
+def _negate(tree: ExpressionTree) -> ExpressionTree:
+    match tree:
+        case Constant(int() | float() as value, kind) if not isinstance(value, bool):
+            return Constant(-value, kind)
+        case _ if tree.kind is AttributeType.DOUBLE:
+            # A subtraction would lose the sign of zero.
+            return make_operation("*", Constant(-1, AttributeType.LONG), tree)
+        case _:
+            return make_operation("-", Constant(0, AttributeType.LONG), tree)
+
+
+def _parse_number(text: str) -> Constant:
+    """Read a literal as DuckDB does: a fraction is a decimal, unless it has an exponent or too many digits."""
+    if len(text) > DIGITS_MAX:
+        raise InvalidQueryError(f"A number has {len(text)} digits, but at most {DIGITS_MAX} are allowed.")
+    if text.isdecimal():
+        return Constant(int(text), AttributeType.LONG)
+    whole, _, fraction = text.partition(".")
+    digits = whole + fraction
+    if digits.isdecimal() and len(digits) <= DECIMAL_DIGITS_MAX:
+        return Constant(Decimal(text), DecimalType(len(fraction)))
+    return Constant(float(text), AttributeType.DOUBLE)
 
 
 def _join_balanced(operator: str, operands: Sequence[ExpressionTree]) -> ExpressionTree:

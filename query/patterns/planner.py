@@ -23,7 +23,15 @@ from .patterns import PatternBuilder, TopicCondition
 from .plan import BUILTIN_COLUMNS, ID, NULL_COMPARISON, ColumnKind, EventListType, QueryPlan
 from .predicate_pushdown import Alternatives, pushdown_predicates, union_filters
 from .query_specs import PARTIAL_MAX, CepQuery, PatternSpec, WindowAggregateSpec, WindowsWanted
-from .syntax_tree import NUMBERS, ExpressionTree, compares_with_null, find_ordered_texts, list_attributes, list_previous
+from .syntax_tree import (
+    NUMBERS,
+    ExpressionTree,
+    compares_with_null,
+    find_ordered_texts,
+    get_column_type,
+    list_attributes,
+    list_previous,
+)
 
 FOREVER_MS: Final = 1 << 61
 """The `within` that is given to a pattern that has a skip strategy but no `within`.
@@ -91,7 +99,7 @@ def _plan_pattern(query: CepQuery, spec: PatternSpec, names: NameScope) -> Query
     needs_all = bool(previous) or match_plan.rules.needs_all
     return QueryPlan(
         make_operator=partial(PatternMatcher, match_plan),
-        columns={**columns, **{name: tree.kind or AttributeType.STRING for name, tree in measures.items()}},
+        columns={**columns, **{name: get_column_type(tree) for name, tree in measures.items()}},
         reads=list(dict.fromkeys([*query.by, *projection, *list_attributes(trees)])),
         shown_only=frozenset(projection) - {*query.by, *list_attributes(trees)},
         ordered_texts=find_ordered_texts(trees),

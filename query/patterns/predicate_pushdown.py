@@ -1,6 +1,7 @@
 """Predicate pushdown: derives filters that a topic's index can evaluate from expression trees. Does no I/O."""
 
 from collections.abc import Sequence
+from decimal import Decimal
 from itertools import product
 from typing import Final
 
@@ -8,11 +9,10 @@ from store.model.grammar import COMPARISONS
 from store.model.queries import Condition
 from store.model.schema import AttributeType
 
+from ..decimals import EXACT_MAX
 from .syntax_tree import Attribute, Constant, ExpressionTree, OperatorCall
 
 ALTERNATIVES_MAX: Final = 32
-EXACT_MAX: Final = 1 << 53
-"""The largest integer that is pushed down for a double attribute. The index would round larger ones."""
 _MIRRORED: Final = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
 
 Alternatives = Sequence[Sequence[Condition]]
@@ -72,6 +72,13 @@ def _push_comparison(tree: OperatorCall) -> Alternatives | None:
     value = right.value
     if left.kind is AttributeType.BOOLEAN and operator not in {"=", "!="}:
         return None
+    if isinstance(value, Decimal):
+        # The attribute is an integer. The index needs an integer, or a double between the same two integers.
+        is_whole = value == int(value)
+        if not is_whole and float(value).is_integer():
+            return None
+        value = int(value) if is_whole else float(value)
+    # The index would round a larger integer.
     if left.kind is AttributeType.DOUBLE and isinstance(value, int) and abs(value) > EXACT_MAX:
         return None
     return [[Condition(left.name, operator, value)]]

@@ -79,7 +79,11 @@ class WindowAggregateSpec(msgspec.Struct, frozen=True, tag="WindowsAsked", kw_on
 
 
 class RecognizeSpec(msgspec.Struct, frozen=True, tag="RowsAsked", kw_only=True):
-    """A MATCH_RECOGNIZE query, with its clauses as source text. `define` and `measures` map names to expressions."""
+    """A MATCH_RECOGNIZE query, with its clauses as source text. `define` and `measures` map names to expressions.
+
+    `is_postgresql` rejects what would mean something else in that dialect. Without `rejects_zero_divisor`, a division
+    by zero is null, as in `cep`.
+    """
 
     pattern: str
     define: dict[str, str]
@@ -87,6 +91,8 @@ class RecognizeSpec(msgspec.Struct, frozen=True, tag="RowsAsked", kw_only=True):
     skip: str = ""
     within: str = ""
     now_ms: int = 0
+    is_postgresql: bool = False
+    rejects_zero_divisor: bool = False
 
 
 class CepQuery(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,18 +10,24 @@ from store.errors import InvalidQueryError
 from store.model.fields import TIMESTAMPS
 from store.model.schema import JSON_ADVICE, AttributeType
 
+from ..decimals import EXACT_CONTEXT, Exact, format_decimal, round_decimal
 from . import scalar_values
 from .syntax_tree import (
     Conditional,
+    Constant,
+    DecimalType,
     ExpressionTree,
     ExpressionType,
     FunctionCall,
+    OperatorCall,
     Value,
     align_times,
     coerce_to_time,
     describe_operand,
     describe_type,
+    get_scale,
     make_operation,
+    replace_decimal,
 )
 
 _LONG, _DOUBLE, _STRING = AttributeType.LONG, AttributeType.DOUBLE, AttributeType.STRING
@@ -53,6 +59,7 @@ _SIGNATURES: Final[Mapping[str, _Signature]] = {
     "round": _Signature(scalar_values.round_number, None, [_NUMBER], [_INTEGER]),
     "floor": _Signature(scalar_values.make_rounding(math.floor), _DOUBLE, [_NUMBER]),
     "ceil": _Signature(scalar_values.make_rounding(math.ceil), _DOUBLE, [_NUMBER]),
+    "trunc": _Signature(scalar_values.truncate, None, [_NUMBER]),
     "sqrt": _Signature(scalar_values.square_root, _DOUBLE, [_NUMBER]),
     "exp": _Signature(scalar_values.exponential, _DOUBLE, [_NUMBER]),
     "ln": _Signature(scalar_values.make_logarithm(math.log), _DOUBLE, [_NUMBER]),
@@ -71,11 +78,15 @@ _SIGNATURES: Final[Mapping[str, _Signature]] = {
     "starts_with": _Signature(str.startswith, _BOOLEAN, [_TEXT, _TEXT]),
     "ends_with": _Signature(str.endswith, _BOOLEAN, [_TEXT, _TEXT]),
     "contains": _Signature(operator.contains, _BOOLEAN, [_TEXT, _TEXT]),
+    "json_array_length": _Signature(scalar_values.count_elements, _LONG, [_TEXT]),
 }
+_TO_WHOLE: Final[Mapping[str, Callable[[Exact], int]]] = {"floor": math.floor, "ceil": math.ceil, "trunc": math.trunc}
+_ROUNDED_DIGITS_MIN: Final = -100
 SCALAR_FUNCTIONS: Final = (*_SIGNATURES, "coalesce", "concat", "greatest", "least", "nullif")
 FUNCTION_SYNONYMS: Final = {
     "ceiling": "ceil",
     "ifnull": "coalesce",
+    "len": "length",
     "pow": "power",
     "substr": "substring",
 }
@@ -130,6 +141,10 @@ def make_cast(tree: ExpressionTree, target: str, *, is_try: bool = False) -> Exp
     kind, convert = _CASTS[target]
     if tree.kind is kind and target not in {"integer", "int"}:
         return tree
+    if isinstance(tree.kind, DecimalType) and kind is _DOUBLE:
+        return replace_decimal(tree)
+    if isinstance(tree.kind, DecimalType) and kind is _STRING:
+        convert = partial(format_decimal, scale=tree.kind.scale)
     if tree.kind in TIMESTAMPS or (kind is _TIMESTAMP and tree.kind not in {_STRING, None}):
         raise InvalidQueryError(
             f"Cannot convert {describe_operand(tree)}, which is {describe_type(tree.kind)}, to {target} inside a"
@@ -138,17 +153,42 @@ def make_cast(tree: ExpressionTree, target: str, *, is_try: bool = False) -> Exp
 
     def cast(value: scalar_values.Scalar) -> Value:
         if (converted := convert(value)) is None:
-            raise InvalidQueryError(f"Cannot cast {value!r:.80} to {target}. Use TRY_CAST to get null for such values.")
+            shown = repr(value) if isinstance(value, str) else str(value)
+            raise InvalidQueryError(f"Cannot cast {shown:.80} to {target}. Use TRY_CAST to get null for such values.")
         return converted
 
-    return FunctionCall("cast", [tree], kind, convert if is_try else cast)
+    return FunctionCall("cast", [tree], kind, convert if is_try else cast, may_fail=not is_try)
+
+
+def reject_zero_divisor(tree: ExpressionTree) -> ExpressionTree:
+    """Make a division or a remainder fail for a divisor of zero, for which it is otherwise null."""
+    assert isinstance(tree, OperatorCall | FunctionCall)
+    divisor = tree.operands[1]
+    name = tree.function if isinstance(tree, FunctionCall) else tree.operator
+    apply: Callable[..., Value] = tree.compute if isinstance(tree, FunctionCall) else _divide_doubles
+
+    def compute(dividend: Value, value: Value) -> Value:
+        if not value:
+            raise InvalidQueryError(
+                f"Division by zero in MATCH_RECOGNIZE: {describe_operand(divisor)} is 0. To get null for such rows,"
+                " write the divisor as nullif(divisor, 0)."
+            )
+        return apply(dividend, value)
+
+    is_never_zero = isinstance(divisor, Constant) and divisor.value != 0
+    return FunctionCall(name, tree.operands, tree.kind, compute, may_fail=not is_never_zero)
+
+
+def _divide_doubles(dividend: float, divisor: float) -> float:
+    return float(dividend) / float(divisor)
 
 
 def _make_plain_call(name: str, arguments: Sequence[ExpressionTree]) -> FunctionCall:
     compute, result, required, optional = _SIGNATURES[name]
     _check_count(name, arguments, len(required), len(required) + len(optional))
     for argument, parameter in zip(arguments, [*required, *optional], strict=False):
-        if argument.kind is not None and argument.kind not in parameter.kinds:
+        kind = replace_decimal(argument).kind
+        if kind is not None and kind not in parameter.kinds:
             raise InvalidQueryError(
                 f"{name}() needs {parameter.label}, but {describe_operand(argument)} has the type {argument.kind}."
             )
@@ -156,10 +196,52 @@ def _make_plain_call(name: str, arguments: Sequence[ExpressionTree]) -> Function
     if document is not None:
         raise InvalidQueryError(
             f"{name}() would apply to the characters of {describe_operand(document)}, which is JSON text."
-            f" {JSON_ADVICE} For the text, write CAST(value AS VARCHAR)."
+            f" To count the elements of a list, write json_array_length(value). {JSON_ADVICE} For the text, write"
+            " CAST(value AS VARCHAR)."
         )
+    has_decimal = any(isinstance(one.kind, DecimalType) for one in arguments)
+    has_double = any(one.kind is _DOUBLE for one in arguments)
+    if has_decimal and not has_double and (exact_call := _try_make_decimal_call(name, arguments)) is not None:
+        return exact_call
+    arguments = [replace_decimal(one) for one in arguments]
     kind = result or (_DOUBLE if any(one.kind is _DOUBLE for one in arguments) else _LONG)
-    return FunctionCall(name, arguments, kind, compute)
+    return FunctionCall(name, arguments, kind, compute, may_fail=name == "json_array_length")
+
+
+def _try_make_decimal_call(name: str, arguments: Sequence[ExpressionTree]) -> FunctionCall | None:
+    """Build a call on exact numbers, or return None if the function computes with doubles."""
+    scale = max(get_scale(one.kind) for one in arguments)
+    match name:
+        case "abs":
+            return FunctionCall(name, arguments, DecimalType(scale), EXACT_CONTEXT.abs)
+        case "sign":
+            return FunctionCall(name, arguments, _LONG, scalar_values.sign)
+        case "floor" | "ceil" | "trunc":
+            return FunctionCall(name, arguments, DecimalType(0), _TO_WHOLE[name])
+        case "mod":
+            return FunctionCall(name, arguments, DecimalType(scale), _find_decimal_remainder)
+        case "round":
+            digits = max(_ROUNDED_DIGITS_MIN, min(_read_digits(arguments), scale))
+            return FunctionCall(name, arguments[:1], DecimalType(max(digits, 0)), partial(round_decimal, digits=digits))
+        case _:
+            return None
+
+
+def _find_decimal_remainder(dividend: Exact, divisor: Exact) -> Value:
+    return EXACT_CONTEXT.remainder(dividend, divisor) if divisor else None
+
+
+def _read_digits(arguments: Sequence[ExpressionTree]) -> int:
+    """Return the number of digits to which a decimal is rounded, which decides the type of the result."""
+    match arguments:
+        case [_]:
+            return 0
+        case [_, Constant(int() as digits)]:
+            return digits
+        case _:
+            raise InvalidQueryError(
+                "round() of a decimal needs a literal number of digits. Write one, or CAST(value AS DOUBLE)."
+            )
 
 
 def _find_json(tree: ExpressionTree) -> ExpressionTree | None:
@@ -180,8 +262,11 @@ def _unify(owner: str, trees: Sequence[ExpressionTree]) -> tuple[Sequence[Expres
     if time := next((one for one in trees if one.kind in TIMESTAMPS), None):
         trees = align_times([coerce_to_time(one, time) for one in trees])
     examples = {one.kind: one for one in trees if one.kind is not None}
-    if examples.keys() == {_LONG, _DOUBLE}:
-        return [make_cast(one, "double") for one in trees], _DOUBLE
+    has_only_numbers = all(kind in {_LONG, _DOUBLE} or isinstance(kind, DecimalType) for kind in examples)
+    if has_only_numbers and len(examples) > 1:
+        if _DOUBLE in examples:
+            return [make_cast(one, "double") for one in trees], _DOUBLE
+        return trees, DecimalType(max(map(get_scale, examples)))
     if examples.keys() == {_STRING, AttributeType.JSON}:
         return trees, _STRING
     if len(examples) > 1:

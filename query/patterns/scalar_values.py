@@ -8,12 +8,17 @@ import re
 from collections.abc import Callable
 from decimal import ROUND_HALF_UP, Decimal
 from fractions import Fraction
-from typing import Final
+from typing import Final, cast
 
+import msgspec
+
+from store.errors import InvalidQueryError
 from store.model.timestamps import parse_timestamp_ms
 
+from ..decimals import round_decimal
+
 Number = int | float
-Scalar = str | int | float | bool
+Scalar = str | int | float | Decimal | bool
 
 _LONG_DIGITS: Final = 19
 _DOUBLE_DIGITS: Final = 308
@@ -31,12 +36,16 @@ def absolute(number: Number) -> Number:
     return abs(number)
 
 
-def sign(number: Number) -> int:
+def sign(number: Number | Decimal) -> int:
     return (number > 0) - (number < 0)
 
 
 def make_rounding(to_integer: Callable[[float], int]) -> Callable[[Number], float]:
     return lambda number: math.copysign(to_integer(number), number) if math.isfinite(number) else number
+
+
+def truncate(number: Number) -> Number:
+    return number if isinstance(number, int) else math.modf(number)[1]
 
 
 def round_number(number: Number, digits: int = 0) -> Number:
@@ -72,11 +81,13 @@ def make_logarithm(compute: Callable[[float], float]) -> Callable[[Number], floa
 
 def choose_extreme(choose: Callable[..., Scalar | None], *values: Scalar) -> Scalar | None:
     """Apply `min` or `max`, with NaN as the greatest number. Return None if there are no values."""
-    return choose(values, default=None, key=_order_nan_last)
+    return choose(values, default=None, key=order_nan_last)
 
 
-def _order_nan_last(value: Scalar) -> tuple[bool, Scalar]:
-    return isinstance(value, float) and math.isnan(value), value
+def order_nan_last(value: Scalar) -> tuple[bool, Scalar]:
+    """Return a sort key by which NaN is the greatest number, and equals itself."""
+    is_nan = isinstance(value, float) and math.isnan(value)
+    return (True, 0) if is_nan else (False, value)
 
 
 def exponential(number: Number) -> float:
@@ -133,6 +144,15 @@ def substring(text: str, start: int, length: int | None = None) -> str:
     return text[max(0, min(first, end)) : max(0, first, end)]
 
 
+def count_elements(document: str) -> int:
+    """Return the length of a JSON list, or 0 for other JSON. Raises: InvalidQueryError."""
+    try:
+        elements = msgspec.json.decode(document)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise InvalidQueryError(f"json_array_length() cannot read {document!r:.80} as JSON: {error}") from error
+    return len(cast("list[object]", elements)) if isinstance(elements, list) else 0
+
+
 def to_text(value: Scalar) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
@@ -149,11 +169,13 @@ def to_double(value: Scalar) -> float | None:
 
 
 def to_integer(bits: int, value: Scalar) -> int | None:
-    """Convert a value to a signed integer. A double is rounded half to even, and text half away from zero."""
+    """Convert a value to a signed integer. A double is rounded half to even, and others half away from zero."""
     if isinstance(value, str):
         if _NUMBER.fullmatch(text := value.strip()) is None:
             return None
         number = Decimal(text).to_integral_value(ROUND_HALF_UP)
+    elif isinstance(value, Decimal):
+        number = round_decimal(value)
     elif isinstance(value, float) and not math.isfinite(value):
         return None
     else:

@@ -5,10 +5,15 @@ current event.
 
 A timestamp counts the unit of its type. Before timestamps are compared or subtracted, the coarser one is converted to
 the finer unit. A duration counts milliseconds, whether it is added to a timestamp or is the difference of two.
+
+As in DuckDB, a literal such as 1.1 is a decimal. Decimals and integers give exact decimals, until they are divided or
+meet a double. They cannot overflow, so an expression has a value even where DuckDB's types would be too narrow.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from decimal import Decimal
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -17,14 +22,28 @@ from store.model.grammar import COMPARISONS
 from store.model.schema import SUMMABLE, AttributeType
 from store.model.timestamps import parse_timestamp
 
-Value = str | int | float | bool | None
-ExpressionType = AttributeType | None
+from ..decimals import EXACT_CONTEXT, EXACT_MAX, convert_to_double
+
+
+@dataclass(frozen=True, slots=True)
+class DecimalType:
+    """The type of an exact number with `scale` digits after its point. No attribute or result column has it."""
+
+    scale: int
+
+    def __str__(self) -> str:
+        return "decimal"
+
+
+Value = str | int | float | Decimal | bool | None
+ExpressionType = AttributeType | DecimalType | None
 """The type of an expression. None is the type of null, which is compatible with every type."""
 
 NS_PER_MS: Final = 1_000_000
 NUMBERS: Final = SUMMABLE
 FOLDS: Final = frozenset(("count", "sum", "min", "max", "mean"))
 EDGES: Final = frozenset(("first", "last"))
+_ON_DECIMALS: Final = {"+": EXACT_CONTEXT.add, "-": EXACT_CONTEXT.subtract, "*": EXACT_CONTEXT.multiply}
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,13 +98,17 @@ class OperatorCall:
 
 @dataclass(frozen=True, slots=True)
 class FunctionCall:
-    """A call of a scalar function. It is null if any operand is, unless it `skips_nulls` and gets only the others."""
+    """A call of a scalar function. It is null if any operand is, unless it `skips_nulls` and gets only the others.
+
+    `may_fail` means that it raises InvalidQueryError for some values.
+    """
 
     function: str
     operands: "Sequence[ExpressionTree]"
     kind: ExpressionType
     compute: Callable[..., Value]
     skips_nulls: bool = False
+    may_fail: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,8 +146,8 @@ def depends_on_match(tree: ExpressionTree) -> bool:
 
 
 def can_fail(tree: ExpressionTree) -> bool:
-    """Return whether the expression may raise an error for some events, which only a cast does."""
-    return any(isinstance(one, FunctionCall) and one.function == "cast" for one in iter_subtrees(tree))
+    """Return whether the expression may raise an error for some events."""
+    return any(isinstance(one, FunctionCall) and one.may_fail for one in iter_subtrees(tree))
 
 
 def compares_with_null(trees: Iterable[ExpressionTree]) -> bool:
@@ -163,6 +186,32 @@ def list_previous(trees: Iterable[ExpressionTree]) -> list[PreviousAttribute]:
     return list(dict.fromkeys(part for part in parts if isinstance(part, PreviousAttribute)))
 
 
+def is_number(kind: ExpressionType) -> bool:
+    return isinstance(kind, DecimalType) or kind in NUMBERS
+
+
+def get_scale(kind: ExpressionType) -> int:
+    return kind.scale if isinstance(kind, DecimalType) else 0
+
+
+def get_column_type(tree: ExpressionTree) -> AttributeType:
+    """Return the type of the result column for a measure, which has passed `replace_decimal`."""
+    assert not isinstance(tree.kind, DecimalType), "a measure is never a decimal"
+    return tree.kind or AttributeType.STRING
+
+
+def replace_decimal(tree: ExpressionTree) -> ExpressionTree:
+    """Convert a decimal to a double, and return any other expression unchanged."""
+    return _to_double(tree) if isinstance(tree.kind, DecimalType) else tree
+
+
+def _to_double(tree: ExpressionTree) -> ExpressionTree:
+    if isinstance(tree, Constant) and isinstance(tree.value, int | Decimal):
+        with suppress(OverflowError):  # The evaluation reports it.
+            return Constant(convert_to_double(tree.value), AttributeType.DOUBLE)
+    return FunctionCall("double", [tree], AttributeType.DOUBLE, convert_to_double)
+
+
 def make_previous(tree: ExpressionTree, offset: int) -> ExpressionTree:
     """Build the value of an expression over one event at the event `offset` places earlier, or null without one."""
 
@@ -182,7 +231,7 @@ def make_previous(tree: ExpressionTree, offset: int) -> ExpressionTree:
 def make_aggregate(function: str, step: str | None, argument: ExpressionTree | None, offset: int = 0) -> MatchAggregate:
     """Build an aggregate over matched events and infer its type. Raises: InvalidQueryError for a type mismatch."""
     kind = None if argument is None else argument.kind
-    if argument is not None and function in FOLDS - {"count"} and kind not in NUMBERS:
+    if argument is not None and function in FOLDS - {"count"} and not is_number(kind):
         raise InvalidQueryError(
             f"{function}() needs numbers, but {describe_operand(argument)} is {describe_type(kind)}."
         )
@@ -219,19 +268,49 @@ def make_operation(operator: str, *operands: ExpressionTree) -> ExpressionTree:
                 f"The operator `{operator}` needs operands of the same type, but {describe_operand(left)} is"
                 f" {describe_type(left.kind)} and {describe_operand(right)} is {describe_type(right.kind)}."
             )
-        return OperatorCall(operator, (left, right), AttributeType.BOOLEAN)
-    if other := next((one for one in operands if one.kind not in {*NUMBERS, None}), None):
+        compared = _make_comparable(left, right), _make_comparable(right, left)
+        return OperatorCall(operator, compared, AttributeType.BOOLEAN)
+    if other := next((one for one in operands if one.kind is not None and not is_number(one.kind)), None):
         raise InvalidQueryError(
             f"The operator `{operator}` needs numbers, but {describe_operand(other)} is {describe_type(other.kind)}."
         )
     if operator in {"+", "-"} and not SUB_MILLISECOND_TIMESTAMPS.isdisjoint((left.kind, right.kind)):
         return _make_time_arithmetic(operator, left, right)
     kind = _infer_arithmetic_type(operator, left.kind, right.kind)
+    if isinstance(kind, DecimalType):
+        return _make_decimal_arithmetic(operator, left, right, kind)
+    left, right = replace_decimal(left), replace_decimal(right)
     one, other = (tree.value if isinstance(tree, Constant) else None for tree in (left, right))
     if operator in {"+", "-"} and isinstance(one, int | float) and isinstance(other, int | float):
         rest_ns = sum(tree.rest_ns for tree in operands if isinstance(tree, Constant))
         return Constant(one + other if operator == "+" else one - other, kind, rest_ns if kind in TIMESTAMPS else 0)
-    return OperatorCall(operator, operands, kind)
+    return OperatorCall(operator, (left, right), kind)
+
+
+def _make_decimal_arithmetic(
+    operator: str, left: ExpressionTree, right: ExpressionTree, kind: DecimalType
+) -> ExpressionTree:
+    compute = _ON_DECIMALS[operator]
+    one, other = (tree.value if isinstance(tree, Constant) else None for tree in (left, right))
+    if isinstance(one, int | Decimal) and isinstance(other, int | Decimal):
+        return Constant(compute(one, other), kind)
+    return FunctionCall(operator, (left, right), kind, compute)
+
+
+def _make_comparable(tree: ExpressionTree, other: ExpressionTree) -> ExpressionTree:
+    """Convert an operand so that Python compares it with the other one as DuckDB does.
+
+    Python compares all numbers exactly, whereas DuckDB first converts the counterpart of a double to a double.
+    """
+    if other.kind is AttributeType.DOUBLE and tree.kind is AttributeType.LONG:
+        # The conversion would keep an attribute from the index, and changes nothing beside a small constant.
+        is_needless = _is_small_constant(tree) or _is_small_constant(other)
+        return tree if is_needless else _to_double(tree)
+    return replace_decimal(tree) if other.kind is AttributeType.DOUBLE else tree
+
+
+def _is_small_constant(tree: ExpressionTree) -> bool:
+    return isinstance(tree, Constant) and isinstance(tree.value, int | float) and abs(tree.value) < EXACT_MAX
 
 
 def parse_time_constant(text: str) -> Constant:
@@ -250,7 +329,7 @@ def align_times(trees: Sequence[ExpressionTree]) -> list[ExpressionTree]:
 
 def _to_unit(tree: ExpressionTree, unit: AttributeType, kind: AttributeType) -> ExpressionTree:
     """Convert a timestamp, or a duration in milliseconds, to the unit of a timestamp type. The result has `kind`."""
-    if tree.kind is None or (factor := unit.cells_per_ms // tree.kind.cells_per_ms) == 1:
+    if not isinstance(tree.kind, AttributeType) or (factor := unit.cells_per_ms // tree.kind.cells_per_ms) == 1:
         return tree
     if isinstance(tree, Constant) and isinstance(tree.value, int):
         return Constant(tree.value * factor + tree.rest_ns * unit.cells_per_ms // NS_PER_MS, kind)
@@ -259,9 +338,9 @@ def _to_unit(tree: ExpressionTree, unit: AttributeType, kind: AttributeType) -> 
 
 def _make_time_arithmetic(operator: str, left: ExpressionTree, right: ExpressionTree) -> ExpressionTree:
     """Build a sum or difference with a timestamp that is finer than milliseconds. Raises: InvalidQueryError."""
-    left, right = align_times((left, right))
+    left, right = align_times((replace_decimal(left), replace_decimal(right)))
     kind = left.kind if left.kind in SUB_MILLISECOND_TIMESTAMPS else right.kind
-    assert kind is not None, "one operand is a timestamp"
+    assert isinstance(kind, AttributeType), "one operand is a timestamp"
     if operator == "-" and left.kind is right.kind:
         difference = OperatorCall(operator, (left, right), AttributeType.LONG)
         return OperatorCall("/", (difference, Constant(kind.cells_per_ms, AttributeType.LONG)), AttributeType.DOUBLE)
@@ -273,10 +352,13 @@ def _make_time_arithmetic(operator: str, left: ExpressionTree, right: Expression
     return OperatorCall(operator, tuple(_to_unit(one, kind, AttributeType.LONG) for one in (left, right)), kind)
 
 
-def _infer_arithmetic_type(operator: str, left: ExpressionType, right: ExpressionType) -> AttributeType:
+def _infer_arithmetic_type(operator: str, left: ExpressionType, right: ExpressionType) -> AttributeType | DecimalType:
     kinds = {left, right}
     if operator == "/" or AttributeType.DOUBLE in kinds:
         return AttributeType.DOUBLE
+    if any(isinstance(kind, DecimalType) for kind in kinds):
+        scales = get_scale(left), get_scale(right)
+        return DecimalType(sum(scales) if operator == "*" else max(scales))
     is_time = operator in {"+", "-"} and AttributeType.TIMESTAMP in kinds and left != right
     return AttributeType.TIMESTAMP if is_time else AttributeType.LONG
 
@@ -291,17 +373,19 @@ def coerce_to_time(tree: ExpressionTree, other: ExpressionTree) -> ExpressionTre
 def _get_type_family(kind: ExpressionType) -> ExpressionType:
     if kind is AttributeType.JSON:
         return AttributeType.STRING
-    return AttributeType.DOUBLE if kind in NUMBERS else kind
+    return AttributeType.DOUBLE if is_number(kind) else kind
 
 
 def describe_operand(tree: ExpressionTree) -> str:
     match tree:
         case Constant():
-            return repr(tree.value)
+            return str(tree.value) if isinstance(tree.value, Decimal) else repr(tree.value)
         case Attribute() | PreviousAttribute():
             return tree.name
         case MatchAggregate(argument=None | Attribute() as argument):
             return f"{tree.function}({tree.step or ''}{'.' if tree.step else ''}{argument.name if argument else '*'})"
+        case FunctionCall("double", [operand]):
+            return describe_operand(operand)
         case MatchAggregate() | FunctionCall() | Conditional():
             return f"the result of `{tree.function}`"
         case OperatorCall():
@@ -309,7 +393,7 @@ def describe_operand(tree: ExpressionTree) -> str:
 
 
 def describe_type(kind: ExpressionType) -> str:
-    labels = {
+    labels: dict[ExpressionType, str] = {
         AttributeType.STRING: "text",
         AttributeType.JSON: "JSON text",
         AttributeType.BOOLEAN: "true or false",

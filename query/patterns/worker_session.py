@@ -120,7 +120,10 @@ def _make_array(name: str, rows: Sequence[Mapping[str, object]], kind: pa.DataTy
     try:
         return pa.array([row[name] for row in rows], kind)
     except (OverflowError, pa.ArrowInvalid) as error:
-        raise QueryTooLargeError(f"A value of the column {name} does not fit its type: {error}") from error
+        raise QueryTooLargeError(
+            f"The column {name} overflows: a value does not fit its type, {kind}. Compute it as a measure with"
+            " CAST(value AS DOUBLE) in place of an operand."
+        ) from error
 
 
 def _to_events(stream: int, batch: pa.RecordBatch) -> list[Event]:

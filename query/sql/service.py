@@ -122,7 +122,7 @@ async def _run_query_in_duckdb(
 async def _run_step_in_duckdb(
     request: StatementRequest, analyzed: AnalyzedStatement, run: _Run, *, may_push_down: bool
 ) -> BatchedResult:
-    authorized = authorize(request, analyzed)
+    authorized = authorize(request, analyzed, is_step=True)
     sources = await open_for_step(request, authorized, run.overlays)
     resolved = await resolve_fields(request, authorized, sources, is_exhaustive=run.is_exhaustive)
     session = await configure_for_step(request)

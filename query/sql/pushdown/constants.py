@@ -9,6 +9,7 @@ from typing import Final, cast
 
 from store.model.timestamps import format_nanoseconds
 
+from ...decimals import EXACT_MAX
 from ..syntax.constant_times import StatementInputs, fold_timestamp_us, get_arguments, get_cast_type, read_text
 from ..syntax.expressions import get_function, make_string
 from ..syntax.syntax_tree import Json, get_node, get_nodes, get_text
@@ -16,8 +17,6 @@ from ..syntax.time_macros import TO_BOUND
 from .plans import NotPushableError, WindowWidth
 
 Scalar = str | int | float | bool
-EXACT_MAX: Final = 1 << 53
-"""Integers below this bound are the same as doubles."""
 DIGITS_MAX: Final = 15
 """A decimal with this many digits converts to a double without changing how it compares."""
 LIST_LENGTH_MAX: Final = 10_000

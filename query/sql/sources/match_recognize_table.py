@@ -65,7 +65,9 @@ class PlannedMatch:
         return with_time_unit(pa.schema(fields), "us")
 
 
-def plan_match(clause: MatchClause, node: NodeApi, requester: Requester | None, now_ms: int) -> PlannedMatch:
+def plan_match(
+    clause: MatchClause, node: NodeApi, requester: Requester | None, now_ms: int, *, is_postgresql: bool, is_step: bool
+) -> PlannedMatch:
     """Resolve the topic of a MATCH_RECOGNIZE clause, and validate and plan the clause. Raises: InvalidQueryError."""
     tables = TableResolver(node, requester)
     if (name := tables.resolve(clause.table)) is None:
@@ -88,6 +90,9 @@ def plan_match(clause: MatchClause, node: NodeApi, requester: Requester | None, 
         skip=clause.skip,
         within=clause.within,
         now_ms=now_ms,
+        is_postgresql=is_postgresql,
+        # One event with a zero must not block a materialized view, which stores null for any quotient by zero.
+        rejects_zero_divisor=not is_step,
     )
     by = [names.resolve_attribute(one) for one in clause.by]
     query = CepQuery(topics=[name], attributes=attributes, asked=rows, by=by)

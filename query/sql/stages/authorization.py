@@ -36,13 +36,13 @@ class AuthorizedStatement:
     """For each topic that needs a snapshot, the time range that covers all of its uses."""
 
 
-def authorize(request: StatementRequest, analyzed: AnalyzedStatement) -> AuthorizedStatement:
+def authorize(request: StatementRequest, analyzed: AnalyzedStatement, *, is_step: bool = False) -> AuthorizedStatement:
     """Raises: InvalidQueryError, ForbiddenError."""
     statement = analyzed.statement
     filters = analyzed.pushdown
     if not isinstance(filters, TableFilters):  # The store has declined to compute the whole statement.
         filters = TableFilters(statement.tree, analyzed.binding, request.inputs)
-    matches = _plan_matches(request, analyzed.clauses)
+    matches = _plan_matches(request, analyzed.clauses, is_step=is_step)
 
     topics = _list_topics(statement, matches)
     for name in statement.current:
@@ -52,14 +52,19 @@ def authorize(request: StatementRequest, analyzed: AnalyzedStatement) -> Authori
     return AuthorizedStatement(analyzed=analyzed, filters=filters, matches=matches, topics=topics, spans=spans)
 
 
-def _plan_matches(request: StatementRequest, clauses: Mapping[str, MatchClause]) -> dict[str, PlannedMatch]:
+def _plan_matches(
+    request: StatementRequest, clauses: Mapping[str, MatchClause], *, is_step: bool
+) -> dict[str, PlannedMatch]:
     """Plan the MATCH_RECOGNIZE clauses, which also resolves and authorizes their inputs."""
     if request.inputs.zone is not UTC:
         for clause in clauses.values():
             reject_local_times(clause)
+    is_postgresql = request.dialect is not None and request.dialect.is_postgresql
     with hide_missing_topics(request):
         return {
-            name: plan_match(clause, request.node, request.requester, request.now_ms)
+            name: plan_match(
+                clause, request.node, request.requester, request.now_ms, is_postgresql=is_postgresql, is_step=is_step
+            )
             for name, clause in clauses.items()
         }
 

@@ -24,7 +24,7 @@ ARROW = {"long": pa.int64(), "double": pa.float64(), "string": pa.string(), "boo
 CLASSES = {"long": int, "double": float, "string": str, "boolean": bool}
 NAMES = NameScope({name: AttributeType(kind) for name, kind in KINDS.items()}, now_ms=0)
 EXPRESSIONS = [
-    *(f"{name}({one})" for name in ("abs", "sign", "round", "floor", "ceil", "sqrt", "exp") for one in "nx"),
+    *(f"{name}({one})" for name in ("abs", "sign", "round", "floor", "ceil", "trunc", "sqrt", "exp") for one in "nx"),
     *(f"{name}(x)" for name in ("ln", "log2", "log10", "ceiling")),
     *(f"{name}(s)" for name in ("lower", "upper", "length", "trim", "ltrim", "rtrim")),
     *(f"{name}(s, 'h')" for name in ("trim", "starts_with", "ends_with", "contains", "nullif", "least")),
@@ -35,6 +35,15 @@ EXPRESSIONS = [
     *("n % -4 + 1", "greatest(sqrt(x), 1)", "least(sqrt(x), 1)", "b AND cast(m AS boolean)", "b OR cast(m AS boolean)"),
     *("mod(x, nullif(m, 0))", "substring(s, m)", "substring(s, m, 2)", "substr(s, 3, m)", "substring(s, m, -2)"),
     *("substring(s FROM 2 FOR m)", "concat(s, b, null)", "s || m + 1 || 'z'", "ifnull(s, 'z')", "abs(null)"),
+    *(f"sqrt(x) {sign} {other}" for sign in ("<", "<=", "=", "!=", ">=", ">") for other in ("1", "sqrt(-x)")),
+    *(
+        "concat(-x)",
+        "concat(n * 0.50)",
+        "concat(coalesce(n, 1.50))",
+        "cast(m * 0.5 AS bigint)",
+        "concat(round(n * 1.15, -1))",
+    ),
+    *(f"json_array_length({one})" for one in ("'[1, [2, 3]]'", "'{}'", "'null'", "null")),
     "CASE WHEN x > 0 THEN ln(x) WHEN b THEN 1 END",
     "CASE m WHEN 1 THEN 'one' WHEN null THEN 'none' ELSE s END",
 ]

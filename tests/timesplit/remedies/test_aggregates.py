@@ -1,6 +1,7 @@
 """`aggregate` agrees with SQL, and names SQL's functions when it has too many values."""
 
 import re
+from datetime import UTC, datetime
 
 import numpy as np
 import pytest
@@ -36,5 +37,5 @@ def test_weeks_equal_those_of_time_bucket_with_and_without_a_zone(user):
         expected = user.query(f"SELECT {window}, count(*) FROM aggregate_weeks GROUP BY 1 ORDER BY 1")
         for zone in (None, "UTC"):
             rows = user.database.aggregate("aggregate_weeks", every=every, tz=zone).to_pylist()
-            assert {row["window_start"].weekday() for row in rows} == {0}
-            assert [(row["window_start"].timestamp() * 1_000, row["count"]) for row in rows] == expected
+            assert {datetime.fromtimestamp(row["window_start"] / 1_000, UTC).weekday() for row in rows} == {0}
+            assert [(row["window_start"], row["count"]) for row in rows] == expected

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from store.limits.nonblocking import before_long_work
 
+from ....decimals import EXACT_CONTEXT
 from ...syntax.constant_times import StatementInputs
 from ...syntax.expressions import make_call, make_string
 from ...syntax.quoting import quote_name
@@ -95,7 +96,7 @@ class Program:
         columns = [_read_values(arrays[position], kind) for position, kind in self.inputs]
         rows: list[Row] = [*zip(*columns, strict=True)] if columns else [()] * len(arrays[0])
         try:
-            with localcontext(values.EXACT_CONTEXT):
+            with localcontext(EXACT_CONTEXT):
                 if self.having is not None:
                     is_kept = [self.having(row) is True for row in rows]
                     rows = [*compress(rows, is_kept)]
@@ -139,7 +140,7 @@ def compile_program(
         types = _fetch_types(nodes, ", ".join(stand_ins) or "NULL", evaluate_text)
         return FormulaCompiler(types, places, session), nodes[0]
 
-    with localcontext(values.EXACT_CONTEXT):
+    with localcontext(EXACT_CONTEXT):
         terms = [compiler.compile(root) for compiler, root in map(prepare, formulas)]
         having = None
         if output.having is not None:

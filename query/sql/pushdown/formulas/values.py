@@ -1,19 +1,19 @@
 """DuckDB's types, conversions and operations for single values that are not null. Pure.
 
-Integers and times are `int`, with times in microseconds. Decimals are `Decimal`, and need `EXACT_CONTEXT`. Doubles are
-always finite. An operation raises `InexactError` or an `ArithmeticError` where DuckDB would fail, where it would give
-an infinite result, and where its result depends on more than IEEE 754.
+Integers and times are `int`, with times in microseconds. Decimals are `Decimal`, and need the context of
+`query.decimals`. Doubles are always finite. An operation raises `InexactError` or an `ArithmeticError` where DuckDB
+would fail, where it would give an infinite result, and where its result depends on more than IEEE 754.
 """
 
 import math
 import re
 from collections.abc import Callable
-from decimal import ROUND_HALF_UP, Context, Decimal
+from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
+from .... import decimals
 from ....patterns.scalar_values import POWER_MAX, round_number
 from ..binding import TIME_US_MAX
-from ..constants import EXACT_MAX
 from ..plans import NotPushableError
 
 Value = Any
@@ -28,8 +28,6 @@ DATE: Final = "DATE"
 NULL: Final = '"NULL"'
 INTEGER_LIMITS: Final = {"SMALLINT": 1 << 15, "INTEGER": 1 << 31, "BIGINT": 1 << 63, "HUGEINT": 10**38}
 """Magnitudes that each type cannot reach. Arrow has a HUGEINT as a decimal of 38 digits."""
-EXACT_CONTEXT: Final = Context(prec=100, rounding=ROUND_HALF_UP)
-"""A context that holds the product of any two decimals, and rounds as DuckDB does."""
 _DECIMAL: Final = re.compile(r"DECIMAL\((\d+),(\d+)\)")
 
 
@@ -105,16 +103,15 @@ def make_conversion(source: ValueType, target: ValueType) -> Operation | None:
 
 
 def _make_double_conversion(scale: int) -> Operation:
-    """DuckDB divides a decimal's digits by a power of ten. That rounds correctly only if both are exact as doubles."""
+    """Convert a number whose digits and power of ten are both exact as doubles, and leave the others to DuckDB."""
     if scale > POWER_MAX:
         raise InexactError("a decimal has too many digits to become a double")
     power = 10**scale
 
     def convert(value: int | Decimal) -> float:
-        digits = int(value * power)
-        if not -EXACT_MAX <= digits <= EXACT_MAX:
+        if not -decimals.EXACT_MAX <= value * power <= decimals.EXACT_MAX:
             raise InexactError("a number has too many digits to become a double")
-        return digits / power
+        return decimals.convert_to_double(value)
 
     return convert
 
@@ -168,7 +165,7 @@ def round_double(value: float, digits: int = 0) -> float:
 def round_decimal(value: int | Decimal, digits: int = 0) -> Decimal:
     if not 0 <= digits <= POWER_MAX:
         raise InexactError("a decimal is rounded to an unusual number of digits")
-    return Decimal(value).quantize(Decimal(1).scaleb(-digits))
+    return decimals.round_decimal(value, digits)
 
 
 def find_magnitude(value: float) -> float:

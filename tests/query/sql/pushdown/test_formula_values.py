@@ -8,6 +8,7 @@ import duckdb
 import pyarrow as pa
 import pytest
 
+from query.decimals import EXACT_CONTEXT
 from query.patterns.scalar_values import round_number
 from query.sql.pushdown.binding import TIME_US_MAX
 from query.sql.pushdown.formulas import values
@@ -99,7 +100,7 @@ def test_a_double_becomes_whole_as_in_duckdb(compute_in_duckdb, expression, oper
 def test_a_decimal_is_rounded_and_becomes_a_double_as_in_duckdb(compute_in_duckdb, precision, scale):
     draw = random.Random(5)
     kind = values.ValueType(values.DECIMAL, precision, scale)
-    with localcontext(values.EXACT_CONTEXT):
+    with localcontext(EXACT_CONTEXT):
         limits = [10 ** draw.randint(1, precision - 1) // 5 for _ in range(300)]
         numbers = [Decimal(draw.randint(-limit, limit) * 5).scaleb(-scale) for limit in limits]
         column = pa.array(numbers, pa.decimal128(precision, scale))
