@@ -1,4 +1,8 @@
-"""Decodes undeclared fields from batches of records, and finds wider types for values that do not fit. It blocks."""
+"""Decodes undeclared fields from batches of records, and finds wider types for values that do not fit. It blocks.
+
+A value that a wider type of the same sort holds, such as 2.5 among longs, is a `Misfit`, and changes the type.
+Any other value without a reading is null and is counted, unless the statement needs it as text (docs/decisions/0183).
+"""
 
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
@@ -10,7 +14,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 import numpy as np
 
@@ -31,19 +35,18 @@ from store.inspection.field_inference import FoundField, find_fields
 from store.inspection.located_records import SampledRecord
 from store.inspection.samples import Sample
 from store.limits.nonblocking import before_long_work
-from store.model.blocks import Column
+from store.model.blocks import BoolArray, Column
 from store.model.dictionaries import measure_strings
 from store.model.events import Record
 from store.model.field_paths import FieldPath, Step
-from store.model.fields import AttributeType, Field
+from store.model.fields import AttributeType, Field, TimeUnit
 from store.model.schema import Schema
 from store.query.column_arrays import to_arrow_array
 from store.query.remote_source import read_event_keys
 from store.runs.format import column_to_spans, extract_headers
 from store.runs.run_records import RunRecords
 
-from .fidelity import DIFFERENT, Fidelity, Loss, to_text
-from .field_uses import Use
+from .fidelity import CUT, DIFFERENT, Fidelity, Loss, to_text
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -57,7 +60,6 @@ DICTIONARY_BYTES_MAX: Final = 2 << 20
 WRITERS_MAX: Final = 200
 _ITEM_BYTES: Final = 512
 _NUMBERS: Final = (AttributeType.LONG, AttributeType.DOUBLE)
-_NON_FINITE: Final = frozenset(('"NaN"', '"Infinity"', '"-Infinity"'))
 
 
 @dataclass(slots=True)
@@ -90,6 +92,16 @@ SchemaUses = dict[Writer | SchemaId, tuple[int, int] | None]
 """The last use of each writer in some records, and None for the id of each schema that they lacked."""
 
 
+class Tally(NamedTuple):
+    """How many cells of a field are set, and how many of those had another type in their records."""
+
+    value_count: int = 0
+    converted_count: int = 0
+
+    def add(self, other: Tally) -> Tally:
+        return Tally(self.value_count + other.value_count, self.converted_count + other.converted_count)
+
+
 class Verdict(NamedTuple):
     """What a field's decoding showed besides values. `faults` has a count and an example for each key."""
 
@@ -98,6 +110,7 @@ class Verdict(NamedTuple):
     faults: Mapping[str, tuple[int, SampledRecord]]
     is_enveloped: Mapping[str, bool]
     schemas: SchemaUses
+    tallies: Mapping[str, Tally]
 
     @property
     def held_bytes(self) -> int:
@@ -202,10 +215,14 @@ class RecordDecoder:
         uses: SchemaUses = {}
         probed = {key: one for own in probes.values() for key, one in own.items()}
         decoded = self.decode(batch, {**fields, **probed}, uses)
+        if self._note_quoted(fields, decoded):
+            return self.read(batch, fields)  # The probes have changed, which happens once for a field.
         masks, misfits = {name: one for name, one in decoded.is_mistyped.items() if name in fields}, list[Misfit]()
         for name, keys in probes.items():
             field, columns = fields[name], [*map(decoded.columns.pop, keys)]
-            if isinstance(found := self.fidelities[field.path].restore(field, decoded.columns[name], columns), Loss):
+            is_quoted = decoded.is_converted.get(name)
+            found = self.fidelities[field.path].restore(field, decoded.columns[name], columns, is_quoted)
+            if isinstance(found, Loss):
                 text = to_arrow_array(columns[0])[found.row].as_py()
                 misfits.append(
                     Misfit(name, next(self.iter_records(batch, [found.row])), text, found.wider, found.cause)
@@ -231,8 +248,22 @@ class RecordDecoder:
                     ENVELOPE_SCHEMA,
                     ENVELOPE_PAYLOAD,
                 }
-            verdicts.append(Verdict(len(batch), size_bytes, faults, is_enveloped, uses))
+            tally = Tally(len(batch) - _count(is_null), _count(decoded.is_converted.get(name)))
+            verdicts.append(Verdict(len(batch), size_bytes, faults, is_enveloped, uses, {name: tally}))
         return decoded.columns, verdicts, [*unfit.values()]
+
+    def _note_quoted(self, fields: Mapping[str, Field], decoded: DecodedAttributes) -> bool:
+        """Return whether a field of numbers has had its first one in quotes."""
+        is_first = False
+        for name in decoded.is_converted.keys() & fields.keys():
+            field, fidelity = fields[name], self.fidelities[fields[name].path]
+            if field.kind in _NUMBERS and not field.is_logical and not fidelity.has_quoted:
+                fidelity.has_quoted = is_first = True
+        return is_first
+
+    def read_value(self, record: SampledRecord, field: Field) -> object:
+        """Return a field's value as a record has it."""
+        return field.path.find(self.make_sample([record]).read(0))
 
     def make_sample(self, records: Sequence[SampledRecord]) -> Sample:
         """Return a sample of records that `decode` has seen, so that their format and their schemas are known."""
@@ -258,33 +289,49 @@ class RecordDecoder:
     def _iter_misfits(
         self, batch: pa.RecordBatch, fields: Mapping[str, Field], decoded: DecodedAttributes
     ) -> Iterator[Misfit]:
-        """Yield an example for each field that needs another type.
+        """Yield an example for each field that needs another type."""
+        for name, field in fields.items():
+            for is_candidate, wider, cause in self._iter_wider(name, field, decoded):
+                rows = np.flatnonzero(is_candidate)
+                if wider is not None and len(rows):
+                    rows = rows[self._find_readable(batch.filter(from_numpy(is_candidate)), wider)]
+                if len(rows):
+                    record = next(self.iter_records(batch, [rows.item(0)]))
+                    # A time that only a coarser unit can express leaves no unit for all values.
+                    chosen = to_text(field) if cause == CUT else wider
+                    yield Misfit(name, record, self.read_value(record, field), chosen, cause)
+                    break
 
-        A number stays a number if other values are NaN or infinite, or if other points of line protocol have text,
-        since those are of other measurements. `count_faults` counts such values.
-        """
-        import pyarrow as pa
+    def _iter_wider(
+        self, name: str, field: Field, decoded: DecodedAttributes
+    ) -> Iterator[tuple[BoolArray, Field | None, str]]:
+        """Yield the fields to try, narrowest first, each with the rows that would make it necessary and the cause."""
+        is_mistyped = decoded.is_mistyped.get(name)
+        if is_mistyped is not None:
+            if field.kind is AttributeType.JSON:
+                yield is_mistyped, None, DIFFERENT
+            elif field.kind is AttributeType.LONG:
+                yield is_mistyped, replace(field, kind=AttributeType.DOUBLE), DIFFERENT
+            elif field.kind is AttributeType.TIMESTAMP and field.unit is None:
+                yield is_mistyped, replace(field, unit=field.cell_unit), DIFFERENT
+            elif field.unit is TimeUnit.ns:
+                yield is_mistyped, replace(field, unit=TimeUnit.us), CUT
 
-        for name, is_mistyped in decoded.is_mistyped.items():
-            field, misfits = fields[name], batch.filter(from_numpy(is_mistyped))
-            if len(misfits) and field.kind in _NUMBERS:
-                misfits = misfits.filter(pa.array([one not in _NON_FINITE for one in self._read_json(misfits, field)]))
-            if not len(misfits):
-                continue
-            sample = self.make_sample([*self.iter_records(misfits, [0])])
-            is_point, value = self.reads_lines and sample.is_point(0), field.path.find(sample.read(0))
-            if is_point and field.kind in _NUMBERS:
-                wider = replace(field, kind=AttributeType.DOUBLE)
-                if self._count_misfits(misfits, wider) == len(misfits):
-                    continue
-            else:
-                is_computed = Use.ARITHMETIC in self.fidelities[field.path].use
-                types = _list_wider(field, is_point=is_point, is_computed=is_computed)
-                wider = next((one for one in types if not self._count_misfits(misfits, one)), None)
-            yield Misfit(name, sample.records[0], value, wider)
+        # In line protocol, text among numbers belongs to another measurement.
+        is_counter = self.reads_lines and field.kind in _NUMBERS
+        if is_counter or field.kind is AttributeType.JSON or self.fidelities[field.path].keeps_type(field):
+            return
+        if field.kind is not AttributeType.STRING:
+            is_quoted = decoded.is_converted.get(name) if field.kind in _NUMBERS and not field.is_logical else None
+            for mask in (is_mistyped, decoded.is_marker.get(name), is_quoted):
+                if mask is not None:
+                    yield mask, to_text(field), DIFFERENT
+        if is_mistyped is not None:
+            yield is_mistyped, _to_json(field), DIFFERENT
 
-    def _read_json(self, batch: pa.RecordBatch, field: Field) -> list[Any]:
-        return to_arrow_array(self.decode(batch, {"field": _to_json(field)}).columns["field"]).to_pylist()
+    def _find_readable(self, batch: pa.RecordBatch, field: Field) -> BoolArray:
+        is_null = self.decode(batch, {"field": field}).columns["field"].is_null
+        return np.ones(len(batch), np.bool_) if is_null is None else ~is_null
 
     def count_faults(self, verdicts: Sequence[Verdict], counts: FaultCounts) -> None:
         """Add the values of some records that were not read, or only in part, to the `counts` of their scan."""
@@ -295,9 +342,15 @@ class RecordDecoder:
             one.partition, one.offset = example.partition, example.record.offset
         for verdict in verdicts:
             self.is_enveloped.update({**verdict.is_enveloped, **self.is_enveloped})
-        for key, one in counts.items():
+        for one in counts.values():
             one.total += verdicts[0].record_count
-            if one.count > self.faults.get(key, FaultCount()).count:
+        self.keep_highest(counts)
+
+    def keep_highest(self, counts: FaultCounts) -> None:
+        """Take the counts of a scan that has found more than the others, or as much in more records."""
+        for key, one in [*counts.items()]:
+            known = self.faults.get(key, FaultCount())
+            if one.count and (one.count, one.total) > (known.count, known.total):
                 self.faults[key] = one
 
     def note_faults(self, verdicts: Sequence[Verdict]) -> None:
@@ -310,12 +363,14 @@ class RecordDecoder:
                 )
                 self.uncounted_faults.setdefault(key, sighting)
 
+    def forget_faults(self, keys: Iterable[str]) -> None:
+        for key in keys:
+            self.faults.pop(key, None)
+            self.uncounted_faults.pop(key, None)
+
     def collect_faults(self) -> FaultCounts:
         """Return all faults that are known so far, as a copy that running scans do not extend."""
         return self.uncounted_faults | self.faults
-
-    def _count_misfits(self, batch: pa.RecordBatch, field: Field) -> int:
-        return sum(int(one.sum()) for one in self.decode(batch, {"field": field}).is_mistyped.values())
 
     def _decode(
         self, batch: pa.RecordBatch, fields: Mapping[str, Field], uses: SchemaUses | None, *, reads_lines: bool
@@ -380,14 +435,5 @@ def _to_json(field: Field) -> Field:
     return Field(AttributeType.JSON, field.path, binding=field.binding)
 
 
-def _list_wider(field: Field, *, is_point: bool, is_computed: bool) -> list[Field]:
-    """Return the fields to try in place of one that a value does not fit, narrowest first."""
-    if field.kind is AttributeType.JSON:
-        return []
-    numbers = [Field(kind, field.path) for kind in _NUMBERS] if is_point and field.kind is AttributeType.STRING else []
-    if is_computed and field.kind is AttributeType.STRING and not field.is_lenient:
-        numbers += [replace(field, kind=kind, is_lenient=True) for kind in _NUMBERS]
-    same = [field, replace(field, unit=field.cell_unit)] if field.kind is AttributeType.TIMESTAMP else [field]
-    same += [replace(field, kind=AttributeType.DOUBLE)] if field.kind is AttributeType.LONG else []
-    same += [replace(one, is_lenient=True) for one in same]
-    return [one for one in dict.fromkeys([*numbers, *same, to_text(field), _to_json(field)]) if one != field]
+def _count(mask: BoolArray | None) -> int:
+    return 0 if mask is None else int(np.count_nonzero(mask))

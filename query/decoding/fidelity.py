@@ -30,7 +30,7 @@ from store.inspection.column_facts import LONG_DECIMAL, CellKind, ColumnFacts, i
 from store.inspection.column_types import TypeRules, choose_declaration
 from store.inspection.field_inference import has_label_name
 from store.inspection.time_units import choose_unit
-from store.model.blocks import Column
+from store.model.blocks import BoolArray, Column
 from store.model.dictionaries import expand_strings
 from store.model.fields import AttributeType, Field, TimeUnit
 from store.query.column_arrays import to_arrow_array
@@ -78,6 +78,8 @@ class Fidelity:
     longest: str | None = None
     """The longest known number, if most values are numbers."""
     is_identifier: bool = False
+    has_quoted: bool = False
+    """Whether a field of numbers is known to have some in quotes."""
     shape: str | None = None
     """A pattern that all numbers of a text field have matched since it was set."""
     has_far_time: bool = False
@@ -101,17 +103,40 @@ class Fidelity:
         return self.stated is not None and self.stated.kind in NUMBERS and bool(self.stated.name)
 
     @property
-    def _is_only_computed(self) -> bool:
+    def is_only_computed(self) -> bool:
         """Whether the statement computes with the values, and neither returns, casts nor spells them."""
         other_uses = self.use & ~(Use.ORDER | Use.NUMBER)
         return other_uses is Use.ARITHMETIC
 
+    @property
+    def needs_text(self) -> bool:
+        """Whether the statement asks for markers and strays as they are written, as `qty = 'N/A'` does."""
+        needs_type = bool(self.use & (Use.ARITHMETIC | Use.NUMBER | Use.ORDER))
+        return bool(self.use & (Use.TEXT | Use.DOCUMENT)) and not needs_type
+
+    @property
+    def accepts_nulls(self) -> bool:
+        """Whether the statement reads the field only through TRY_CAST."""
+        return self.use & ~Use.TEXT is Use.TRY_CAST
+
+    def keeps_type(self, field: Field) -> bool:
+        """Return whether a value without a reading is null. Otherwise, it makes the field text or JSON."""
+        if field.kind is AttributeType.STRING:
+            # As JSON, one object would come to be the greatest value.
+            return Use.ORDER in self.use and Use.DOCUMENT not in self.use
+        return field.kind is not AttributeType.JSON and not self.needs_text
+
+    def _checks_quoted(self, field: Field) -> bool:
+        return self.has_quoted and field.kind in NUMBERS and not self.is_numeric
+
     def _compares_spellings(self, field: Field) -> bool:
-        reads_text_as_numbers = field.is_lenient and field.kind in NUMBERS
-        return reads_text_as_numbers and not self.is_numeric
+        """Return whether "9.50" and 9.5 are different values. In a quantity, they are the same."""
+        if not self._checks_quoted(field):
+            return False
+        return self.is_identifier or Use.SPELLING in self.use or has_label_name(field.path)
 
     def describe_state(self, field: Field) -> Hashable:
-        """Return all that `restore` depends on or changes if it finds no loss, or None if that includes other rows."""
+        """Return all that a reading depends on or changes if it finds no loss, or None if that includes other rows."""
         is_json = field.kind is AttributeType.JSON
         watches_json_shape = is_json and bool(self.shape)
         if self._compares_spellings(field) or watches_json_shape:
@@ -120,7 +145,8 @@ class Fidelity:
         stated = self.stated and (self.stated.is_date, self._is_decimal)
         # The use decides whether a rounded number is a loss. Without one, statements with any use share the result.
         rounded = self.rounded and (self.rounded, self.use)
-        return field, stated, self.number_unit, self.has_far_time, is_document, rounded
+        other_types = self.has_quoted, self._checks_quoted(field), self.keeps_type(field)
+        return field, stated, self.number_unit, self.has_far_time, is_document, rounded, other_types
 
     def observe(self, field: Field, load: Callable[[], Column]) -> None:
         """Note a column that the statement has read, also from the cache."""
@@ -136,14 +162,13 @@ class Fidelity:
         if field.kind is AttributeType.TIMESTAMP:
             raw_text = replace(to_text(field), is_logical=False)
             return [raw_text, *_list_finer(field)]
-        if self._compares_spellings(field):
-            quoted_text = replace(to_text(field), is_lenient=False)
-            return [to_text(field), quoted_text]
         is_decimal_as_long = field.kind is AttributeType.LONG and self._is_decimal
         may_round = field.kind is AttributeType.DOUBLE or is_decimal_as_long
-        return [to_text(field)] if may_round else []
+        return [to_text(field)] if may_round or self._checks_quoted(field) else []
 
-    def restore(self, field: Field, column: Column, probes: Sequence[Column]) -> Column | Loss:
+    def restore(
+        self, field: Field, column: Column, probes: Sequence[Column], is_quoted: BoolArray | None = None
+    ) -> Column | Loss:
         """Return the column with the values that the records have, or a value that its type cannot hold."""
         if field.kind is AttributeType.TIMESTAMP:
             return self._restore_times(field, column, probes[0], probes[1:])
@@ -156,8 +181,9 @@ class Fidelity:
         loss = None
         if probes:
             loss = self._find_rounded(field, column, probes[0])
-        if loss is None and len(probes) > 1:
-            loss = self._find_respelled(field, column, *probes)
+        if loss is None and self._checks_quoted(field):
+            is_quoted = np.zeros(len(column.values), np.bool_) if is_quoted is None else is_quoted
+            loss = self._find_respelled(field, column, probes[0], is_quoted)
         return column if loss is None else loss
 
     def _restore_times(self, field: Field, column: Column, texts: Column, finer: Sequence[Column]) -> Column | Loss:
@@ -253,33 +279,28 @@ class Fidelity:
                 rounds_fraction=not is_whole,
             )
             # The result of a computation would be a double anyway.
-            wider = _widen(field, facts, TypeRules(keeps_all_digits=not self._is_only_computed))
+            wider = _widen(field, facts, TypeRules(keeps_all_digits=not self.is_only_computed))
             if wider.kind is not AttributeType.DOUBLE:
                 return Loss(row, ROUNDED, wider)
         return None
 
-    def _find_respelled(self, field: Field, column: Column, texts: Column, quoted: Column) -> Loss | None:
-        """Find quoted text that is more than a number: "007", or "2.10" as an identifier or beside 2.1."""
+    def _find_respelled(self, field: Field, column: Column, texts: Column, is_quoted: BoolArray) -> Loss | None:
+        """Find quoted text that is more than a number: "007", or "2.10" as an identifier or beside a version 2.1."""
         padding = _LEADING_OR_TRAILING_ZERO if self.is_identifier else _LEADING_ZERO
-        for row, _ in _iter_matches(quoted, padding):
-            return Loss(row, _RESPELLED, _widen_for_codes(field))
-
-        # A quantity that is sorted needs the order of numbers, even if "9.50" and 9.5 then become one value.
-        is_label = self.is_identifier or has_label_name(field.path)
-        is_sorted_quantity = Use.ORDER in self.use and Use.SPELLING not in self.use and not is_label
-        if is_sorted_quantity:
-            return None
-        row = self._find_second_spelling(column, texts, quoted)
+        padded_rows = (row for row, _ in _iter_matches(texts, padding) if is_quoted[row])
+        row = next(padded_rows, None)
+        if row is None and self._compares_spellings(field):
+            row = self._find_second_spelling(column, texts, is_quoted)
         return None if row is None else Loss(row, _RESPELLED, _widen_for_codes(field))
 
-    def _find_second_spelling(self, column: Column, texts: Column, quoted: Column) -> int | None:
+    def _find_second_spelling(self, column: Column, texts: Column, quoted_mask: BoolArray) -> int | None:
         """Return the first row that spells a number differently than an earlier row, if either of them has quotes."""
         numbers = cast("list[float]", column.values.tolist())
         spellings = self._spellings
         for row, text in _iter_matches(texts, NUMBER):
             number = numbers[row]
             spelling = text.removesuffix(".0")
-            is_quoted = quoted.is_null is None or not quoted.is_null[row]
+            is_quoted = bool(quoted_mask[row])
             current = (spelling, is_quoted)
             earlier = spellings.get(number, current)
             earlier_spelling, was_quoted = earlier
@@ -295,7 +316,7 @@ class Fidelity:
 
 def to_text(field: Field) -> Field:
     """Return the field that reads any value at the same path as text."""
-    return replace(field, kind=AttributeType.STRING, unit=None, is_lenient=True)
+    return replace(field, kind=AttributeType.STRING, unit=None)
 
 
 def _widen(field: Field, facts: ColumnFacts, rules: TypeRules = _RULES) -> Field:

@@ -1,6 +1,7 @@
 """The uses of a field, which decide between the types that its values allow."""
 
 from enum import Flag, auto
+from typing import Final
 
 
 class Use(Flag):
@@ -11,6 +12,8 @@ class Use(Flag):
     """The values are sorted or compared by size, which is possible for both numbers and text."""
     CAST = auto()
     """The column itself is cast to a type other than JSON."""
+    TRY_CAST = auto()
+    """The column itself is converted by TRY_CAST, which accepts null for a value without a reading."""
     DOCUMENT = auto()
     """The values are read as JSON."""
     OTHER = auto()
@@ -19,3 +22,9 @@ class Use(Flag):
     """An expression may not accept text. This is assumed of every function that is not known to accept it."""
     SPELLING = auto()
     """The values are read as text, or equated with it."""
+    TEXT = auto()
+    """The values are read as text, or equated with a word such as 'N/A', which no number, time or boolean equals."""
+
+
+CASTS: Final = Use.CAST | Use.TRY_CAST | Use.TEXT
+"""The uses of a column that is only cast."""

@@ -37,6 +37,7 @@ def try_read_latest(
         batch = pa.RecordBatch.from_arrays(arrays, names=[*EVENT_KEY_COLUMNS, *PAYLOAD])
         columns, verdicts, misfits = decoder.read(batch, fields)
         is_news = any(one.faults or one.is_enveloped.keys() - decoder.is_enveloped.keys() for one in verdicts)
+        is_news |= any(tally.converted_count for one in verdicts for tally in one.tallies.values())
         if is_news or misfits or None in verdicts[0].schemas.values() or keys != list_keys():
             raise _FindingError
         return [to_arrow_array(columns[name]) for name, key in zip(fields, keys, strict=True) if key in lacking]

@@ -21,7 +21,7 @@ from store.query.latest_source import LatestSource
 from store.query.record_blocks import RecordBlock
 from store.runs.record_cache import NarrowColumn, RecordCache
 
-from .decoder import Misfit, RecordDecoder, Verdict
+from .decoder import Misfit, RecordDecoder, Tally, Verdict
 from .latest_fields import try_read_latest
 
 if TYPE_CHECKING:
@@ -81,7 +81,11 @@ class FieldReader:
     def _try_latest(self, records: RecordBlock, fields: Mapping[str, Field]) -> Reading | None:
         block, source = records.block, records.source
         columns = try_read_latest(self.decoder, source, block, fields) if isinstance(source, LatestSource) else None
-        return Reading(records, columns, [Verdict(len(block), 0, {}, {}, {})]) if columns else None
+        if not columns:
+            return None
+        null_counts = {name: 0 if one.is_null is None else int(one.is_null.sum()) for name, one in columns.items()}
+        tallies = {name: Tally(len(block) - null_count) for name, null_count in null_counts.items()}
+        return Reading(records, columns, [Verdict(len(block), 0, {}, {}, {}, tallies)])
 
     def _try_decode(self, records: RecordBlock, identity: Hashable, fields: Mapping[str, Field]) -> Reading | None:
         """Return None if the records are too large together. That is cached too, under the bare identity."""

@@ -448,7 +448,7 @@ class _Binder:
             binding.columns[id(node)] = column
         if id(node) in binding.results:
             found = binding.results[id(node)]
-        elif not scope.is_having:
+        elif not scope.is_having and not (column is None and _must_mean_alias(node, found, scope.query.node)):
             self._note_hidden(name or ".".join(path), found, scope)
         if not is_plain and "class" in node:
             binding.receivers[id(node)] = found
@@ -567,6 +567,19 @@ def _extracts_member(expression: Json, name: str) -> bool:
         expression = get_node(expression, "child")
     paths = map(get_string, get_arguments(expression))
     return get_function(expression).startswith(("->>", "json_")) and not {name, f"$.{name}"}.isdisjoint(paths)
+
+
+def _must_mean_alias(reference: Json, alias: Column, select: Json) -> bool:
+    """Return whether a key of GROUP BY would leave the column of its alias ungrouped if it meant a field.
+
+    That is so in `SELECT date_trunc('hour', _ts) AS time … GROUP BY time`, which therefore has only one meaning.
+    """
+    keys = get_nodes(select, "group_expressions")
+    if not any(key is reference for key in keys):
+        return False
+    grouped = {fold_name(name) for node in iter_expressions(keys) for name in get_path(node)[-1:]}
+    inputs = {fold_name(name) for node in iter_expressions(alias.expression) for name in get_path(node)[-1:]}
+    return not inputs <= grouped
 
 
 def _ends_with_user(node: Json) -> bool:

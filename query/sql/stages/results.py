@@ -15,6 +15,7 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata, StreamSnapshot
 from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning, omit_reported
+from store.inspection.verdicts import fails_by_default
 
 from ...batched_result import BatchedResult
 from ...patterns.service import merge_freshness
@@ -159,7 +160,7 @@ class _LateWarnings:
 
 
 def _get_kind(warning: TopicWarning) -> Hashable:
-    return warning.topic, warning.problem, tuple(warning.columns), warning.affects_result
+    return warning.topic, warning.problem, tuple(warning.columns), warning.affects_result, fails_by_default(warning)
 
 
 def merge_metadata(

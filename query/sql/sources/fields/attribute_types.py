@@ -96,7 +96,7 @@ def choose_attributes(  # noqa: C901 - one scan serves all checks
     for name, field in fields.items():
         facts = decoder.fidelities[field.path]
         if field.kind.is_text and _is_quantity(facts, uses[name]):
-            number = replace(field, kind=AttributeType.DOUBLE, is_lenient=True)
+            number = replace(field, kind=AttributeType.DOUBLE)
             raise make_error(
                 name, "has numbers in text, which keep either their order or their spelling", number, field
             )
@@ -112,7 +112,7 @@ def _is_quantity(facts: Fidelity, use: Use) -> bool:
     """Return whether text holds numbers whose order matters, unlike labels such as the status "404"."""
     if facts.longest is None or facts.is_identifier:
         return False
-    return bool(use & (Use.ORDER | Use.CAST | Use.ARITHMETIC)) or not facts.longest.isdigit()
+    return bool(use & (Use.ORDER | Use.CAST | Use.TRY_CAST | Use.ARITHMETIC)) or not facts.longest.isdigit()
 
 
 def _is_unchanged(field: Field, before: Column, attribute: Field, after: Column) -> bool:

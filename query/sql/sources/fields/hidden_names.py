@@ -47,12 +47,13 @@ class _Sample(NamedTuple):
     folded: frozenset[int]
     event_count: int
     taken_us: int
+    span: TimeRange
 
 
 class HiddenFields:
     def __init__(self, node: NodeApi) -> None:
         self._node = node
-        self._samples = BytesCache[UUID, _Sample](CACHE_BYTES)
+        self._samples = BytesCache[tuple[UUID, int], _Sample](CACHE_BYTES)
         self._searched = BytesCache[tuple[UUID, frozenset[FieldPath]], tuple[str | None, list[TimeRange]]](CACHE_BYTES)
 
     async def check(
@@ -67,10 +68,14 @@ class HiddenFields:
         warnings: dict[tuple[str, str], TopicWarning] = {}
         sought: dict[str, dict[FieldPath, HiddenName]] = {}
         for topic, hidden in names:
-            sample = await self._load_sample(topic, snapshots[topic], spans[topic], now_us, executor)
+            load_sample = partial(self._load_sample, topic, snapshots[topic], spans[topic], now_us, executor)
+            sample = await load_sample(may_reuse=True)
             schema, name = snapshots[topic].scan_plan.schema, hidden.name
             if not hidden.attribute and hash(fold_name(name)) in sample.folded:
-                warnings[topic, name] = warn_hidden(topic, hidden)
+                # The statement fails only if its own time range has the field.
+                sample = await load_sample(may_reuse=sample.span == spans[topic])
+                if hash(fold_name(name)) in sample.folded:
+                    warnings[topic, name] = warn_hidden(topic, hidden)
             elif schema is not None and hidden.attribute in schema.attributes:
                 field = None if hidden.attribute in schema.computed else schema.field(hidden.attribute)
                 prefix = (ENVELOPE_PAYLOAD,) if field and field.path.steps[:1] == (ENVELOPE_PAYLOAD,) else ()
@@ -125,11 +130,20 @@ class HiddenFields:
         return None
 
     async def _load_sample(
-        self, name: str, snapshot: StreamSnapshot, span: TimeRange, now_us: int, executor: StatementExecutor
+        self,
+        name: str,
+        snapshot: StreamSnapshot,
+        span: TimeRange,
+        now_us: int,
+        executor: StatementExecutor,
+        *,
+        may_reuse: bool,
     ) -> _Sample:
         topic = self._node.topics.get(name)
-        key, count = topic.topic_id, sum(one.count for one in snapshot.scan_plan.sources_in(span))
-        sample = self._samples.get(key)
+        # Ranges that end at about the same time have about the same newest records.
+        key = topic.topic_id, span.end_ms * 1_000 // AGE_US_MAX
+        count = sum(one.count for one in snapshot.scan_plan.sources_in(span))
+        sample = self._samples.get(key) if may_reuse else None
         if sample and count <= sample.event_count * GROWTH_MAX and abs(now_us - sample.taken_us) <= AGE_US_MAX:
             return sample
         decoder, names = RecordDecoder(topic, self._node.streams.writer_schemas), set[str]()
@@ -139,7 +153,7 @@ class HiddenFields:
                 names.update(list_newest_names(decoder, snapshot.scan_plan, span))
 
         await executor.run(add_names)
-        sample = _Sample(frozenset(map(hash, names)), frozenset(map(hash, map(fold_name, names))), count, now_us)
+        sample = _Sample(frozenset(map(hash, names)), frozenset(map(hash, map(fold_name, names))), count, now_us, span)
         self._samples.remove_if(lambda other: other == key)
         self._samples.put(key, sample, NAME_BYTES * (len(names) + 4))
         return sample

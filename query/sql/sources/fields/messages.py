@@ -15,6 +15,7 @@ from store.inspection.causes import Unreadable
 from store.inspection.documents import show_value, to_printable
 from store.inspection.fault_reports import REPORTS, advise, diagnose_fault
 from store.inspection.fix_commands import LINE_FORMAT_OPTIONS, declare, is_assignable, topics_command
+from store.inspection.located_records import SampledRecord
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 from store.model.fields import AttributeType, Field
@@ -23,7 +24,7 @@ from store.model.schema import alter_schema
 
 from ....decoding.decoder import FaultCount, Misfit, RecordDecoder, add_attributes
 from ....decoding.fidelity import ROUNDED, UNKNOWN_UNIT, to_text
-from ....decoding.field_uses import Use
+from ....decoding.field_uses import CASTS, Use
 from ....number_texts import choose_cast
 from ...binding.bindings import HiddenName
 from ...syntax.column_hints import TIME_HINT, TIME_NAMES, WINDOW_TIME, WINDOW_TIME_HINT
@@ -38,6 +39,8 @@ _CASTS: Final = {
     AttributeType.LONG: ("numbers", "DOUBLE"),
     AttributeType.TIMESTAMP: ("times", "TIMESTAMPTZ"),
 }
+_ACCEPTED: Final = frozenset((Fault.MISTYPED, Fault.UNREADABLE, Fault.MULTILINE, Fault.PARENT))
+"""The faults whose nulls TRY_CAST accepts."""
 
 
 def to_attribute(decoder: RecordDecoder, field: Field) -> Field:
@@ -120,7 +123,10 @@ def describe_misfit(decoder: RecordDecoder, field: Field, misfit: Misfit) -> str
 
 
 def warn_type(search: FieldSearch, name: str) -> TopicWarning | None:
-    """Warn of a field that is text for lack of another type, or that is rounded. A cast makes that mere advice."""
+    """Warn of a field that is text for lack of another type, or that is rounded. A cast makes that mere advice.
+
+    So does any other use of mixed values for which text is right: returning, grouping, counting and equating them.
+    """
     (column, field), mixed = search.found[name], search.mixed.get(name)
     fidelity, message = (
         search.decoder.fidelities[field.path],
@@ -138,12 +144,17 @@ def warn_type(search: FieldSearch, name: str) -> TopicWarning | None:
     if mixed is None or is_rounded:
         message += f" To compute with all digits, write CAST({quote_name(column)} AS {choose_cast(fidelity.rounded)})."
     elif cast := next((one for held, one in _CASTS.items() if held in mixed.kinds), None):
+        message += f" For the order of text, write CAST({quote_name(column)} AS VARCHAR)."
         message += f" To compute with its {cast[0]}, write TRY_CAST({quote_name(column)} AS {cast[1]})."
     else:
         message += f" To accept that, write CAST({quote_name(column)} AS VARCHAR)."
     code = WarningCode.ROUNDED_NUMBERS if is_rounded else WarningCode.MIXED_TYPES
     warning = _make_warning(search.decoder, code, [column], FaultCount(cause=cause), message)
-    return msgspec.structs.replace(warning, affects_result=fidelity.use not in Use.CAST | Use.DOCUMENT)
+    if is_rounded:
+        affects_result = fidelity.use not in CASTS | Use.DOCUMENT
+    else:
+        affects_result = bool(fidelity.use & (Use.ARITHMETIC | Use.ORDER))
+    return warning if affects_result else warning.to_advice()
 
 
 def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Iterator[TopicWarning]:
@@ -157,8 +168,9 @@ def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Itera
             cause = f"it is spelled {other} there"
             message = (
                 f"The field {column} is missing in {fault.count:,} of {fault.total:,} sampled records of topic"
-                f" {search.decoder.topic.name!r}, such as the one {_locate(fault)}, because {cause}. To read both,"
-                f" write coalesce({quote_name(column)}, {quote_name(other)})."
+                f" {search.decoder.topic.name!r}, such as the one {_locate(fault)}, because {cause}. If these are"
+                f" different fields, declare {other} as an attribute. To read both as one, write"
+                f" coalesce({quote_name(column)}, {quote_name(other)})."
             )
             yield _make_warning(
                 search.decoder, WarningCode.MISSING_FIELD, [column], replace(fault, cause=cause), message
@@ -215,11 +227,7 @@ def iter_fault_warnings(
         if found.record is None or (name not in fields if name else found.count <= counts.get(code.problem, 0)):
             continue
         if fault is Fault.MISTYPED:
-            cause, text = "it is not a finite number", Field(AttributeType.STRING, fields[name].path, is_lenient=True)
-            as_text = replace(add_attributes(None, {name: text}), reads_lines=decoder.reads_lines)
-            is_null = decoder.make_sample([found.record]).decode(as_text).columns[name].is_null
-            command = make_command(decoder, {f"{name}_text": text}) if is_null is None or not is_null[0] else None
-            advice = "Read it from _value." if command is None else f"To read it as text too, run: {command}"
+            cause, advice = _explain_mistyped(decoder, name, fields[name], found.record)
         else:
             cause = diagnose_fault(topic, schema, key, decoder.make_sample([found.record]), [0], has_values=True)[1]
             cause, advice = to_printable(cause), advise(schema, key, None)
@@ -233,7 +241,21 @@ def iter_fault_warnings(
             f"{f'The field {name}' if name else 'The value'} {state} in {found.count:,} of {found.total:,} records of"
             f" topic {topic!r}, such as the one {_locate(found)}: {cause}. {advice}"
         )
-        yield _make_warning(decoder, code, [name] if name else [], replace(found, cause=cause), message, command)
+        warning = _make_warning(decoder, code, [name] if name else [], replace(found, cause=cause), message, command)
+        affected = [fields[name]] if name else fields.values()
+        is_accepted = fault in _ACCEPTED and all(decoder.fidelities[one.path].accepts_nulls for one in affected)
+        yield warning.to_advice() if is_accepted else warning
+
+
+def _explain_mistyped(decoder: RecordDecoder, name: str, field: Field, record: SampledRecord) -> tuple[str, str]:
+    """Return the cause and the remedy for a value that has no reading."""
+    held, cast = _CASTS.get(field.kind, ("strings", "VARCHAR"))
+    value = to_printable(show_value(decoder.read_value(record, field)))
+    advice = (
+        f"To see such values, select CAST({quote_name(name)} AS VARCHAR) alone. Correct the producer, or to accept"
+        f" null for them, write TRY_CAST({quote_name(name)} AS {cast})."
+    )
+    return f"it is {value}, and the other values are {held}", advice
 
 
 def _make_warning(

@@ -13,6 +13,7 @@ from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError
 from store.inspection.evolution_warnings import find_evolution_warnings, omit_source_changes
 from store.inspection.topic_warnings import TopicWarning
+from store.inspection.verdicts import are_strays
 from store.model.events import ALL_TIME, TimeRange
 from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType, Field
@@ -23,7 +24,7 @@ from store.query.planner import ScanPlan
 from ....decoding.decoder import RecordDecoder, add_attributes
 from ....decoding.edge_scan import SEARCHED
 from ....decoding.fidelity import Fidelity
-from ....decoding.field_uses import Use
+from ....decoding.field_uses import CASTS, Use
 from ....snapshots import release_snapshots, take_snapshots
 from ...analysis.lineage import list_stored
 from ...binding.binder import USER, bind_names
@@ -79,12 +80,15 @@ class FieldResolver:
         reject. Raises: the errors of an event query.
         """
         await executor.run(lambda _: self._find(snapshots, spans))
-        # A time range may lack a field, or have no events at all.
-        unsure = [*self._group_missing(), *(topic for topic, one in self._searches.items() if one.list_respelled())]
+        # A time range may lack a field, have only markers in it, or have no events at all.
+        unsure = [*self._group_missing()]
+        unsure += [
+            topic for topic, search in self._searches.items() if search.list_respelled() or search.list_untyped()
+        ]
         if wider := {topic: ALL_TIME for topic in unsure if spans[topic] != ALL_TIME}:
             whole = await take_snapshots(self._node, wider, Finality.NO_ATTRIBUTES)
             try:
-                await executor.run(lambda _: self._find(whole, wider))
+                await executor.run(lambda _: self._find_elsewhere(whole))
             finally:
                 release_snapshots(whole.values())
         for topic, search in self._searches.items():  # A filter or a limit may keep the scan from the exact spelling.
@@ -147,11 +151,7 @@ class FieldResolver:
         for topic, search in self._searches.items():
             if fields := self._list_topic_fields(topic):
                 sources = [one for name, one in self._sources if name == topic]
-                is_latest = self._is_latest(topic)
-                if is_complete and (is_latest or (not search.is_verified and any(one.is_filtered for one in sources))):
-                    search.decoder.faults.clear()  # The check of types has counted other records.
-                    for source in sources:
-                        source.count_faults()
+                self._count_faults(topic, is_complete=is_complete)
                 warnings += self._iter_record_warnings(topic, reported)
                 counts = [one.decoded_count if is_complete else one.count for one in sources]
                 if max(search.searched_count, sum(counts)) >= SLOW_RECORDS_MIN:
@@ -164,15 +164,37 @@ class FieldResolver:
         for search in self._searches.values():
             decoder = search.decoder
             rounded = [fidelity.rounded is not None for fidelity in [*decoder.fidelities.values()]]
-            findings.append((frozenset(decoder.collect_faults()), decoder.writer_count, *rounded))
+            faults = {(key, are_strays(one.count, one.total)) for key, one in decoder.collect_faults().items()}
+            findings.append((frozenset(faults), decoder.writer_count, *rounded))
         return tuple(findings)
 
     def list_warnings(self, reported: Collection[TopicWarning]) -> list[TopicWarning]:
-        """Return the warnings about the records that have been decoded so far, without reading others. Blocks."""
+        """Return the warnings about the records that have been decoded so far. Blocks."""
         warnings = [*self._iter_name_warnings()]
         for topic in filter(self._list_topic_fields, self._searches):
+            self._count_faults(topic, is_complete=False)
             warnings += self._iter_record_warnings(topic, reported)
         return warnings
+
+    def _count_faults(self, topic: str, *, is_complete: bool) -> None:
+        """Count the known faults in the whole queried range, because only that shows whether they are strays."""
+        search = self._searches[topic]
+        sources = [source for name, source in self._sources if name == topic]
+        # The check of types has one range for all tables of a topic, and reads all records instead of the latest.
+        has_checked_others = len(sources) > 1 or self._is_latest(topic)
+        # It counts by the statement's names, and the warnings need those of the records.
+        if search.is_verified and not has_checked_others and not search.list_respelled():
+            return
+        known = search.decoder.collect_faults()
+        if has_checked_others:
+            search.decoder.forget_faults(known)
+        if is_complete:
+            # The statement has read all that it needs, so a fault that it has not met cannot affect its result.
+            sources = [source for source in sources if source.met_faults]
+            search.decoder.forget_faults(known.keys() - {key for source in sources for key in source.met_faults})
+        if known or is_complete:
+            for source in sources:
+                source.count_faults()
 
     def describe_used(self) -> list[TopicWarning]:
         """Return, for each topic whose fields the statement uses, a warning with the command that declares them."""
@@ -218,6 +240,16 @@ class FieldResolver:
                 scan = snapshots[topic].scan_plan
                 self._searches[topic].prefer_exact(scan, spans[topic], is_exhaustive=self._is_exhaustive)
 
+    def _find_elsewhere(self, whole: Mapping[str, StreamSnapshot]) -> None:
+        """Seek names and types in the whole of some topics, without adopting the faults of those records."""
+        known = {topic: {*self._searches[topic].found.items()} for topic in whole}
+        untyped = {topic: self._searches[topic].list_untyped() for topic in whole}
+        self._find(whole, dict.fromkeys(whole, ALL_TIME))
+        for topic in whole:
+            search = self._searches[topic]
+            added = [name for name, _ in search.found.items() - known[topic]]
+            search.disregard_other_ranges({*added, *untyped[topic]})
+
     def _make_search(self, topic: str) -> FieldSearch:
         return FieldSearch(RecordDecoder(self._node.topics.get(topic), self._node.streams.writer_schemas))
 
@@ -227,7 +259,7 @@ class FieldResolver:
         tables = [one for one in self._list_tables(topic) if one not in statement.latest]
         names = search.mixed.keys() - {name for one in tables for name in columns[one].values()}
         uses = {one: search.decoder.fidelities[search.found[one].field.path].use for one in names}
-        return sorted(one for one, use in uses.items() if use not in Use.CAST and not use & _AS_TEXT)
+        return sorted(one for one, use in uses.items() if use not in CASTS and not use & _AS_TEXT)
 
     def _retype(self, searches: Mapping[str, FieldSearch], latest: Mapping[str, LatestRecords]) -> None:
         for topic, other in searches.items():
@@ -284,7 +316,8 @@ class FieldResolver:
         for topic, name in (
             pair for one in filter(is_wanted, self._names.references) for pair in self._list_sought(one)
         ):
-            if name not in self._searches[topic].found:
+            search = self._searches[topic]
+            if name not in search.found or name in search.list_untyped():
                 names.setdefault(topic, set()).add(name)
         return names
 

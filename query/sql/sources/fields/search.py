@@ -24,14 +24,13 @@ from store.decoding.connect_types import ENVELOPE_PAYLOAD, find_envelope_type, h
 from store.decoding.faults import VALUE_FAULTS
 from store.decoding.stated_types import NUMBERS, combine_types
 from store.inspection.causes import infer_kind, normalize_steps
-from store.inspection.documents import as_number, as_object, is_declarable, show_value
+from store.inspection.documents import as_object, is_declarable, show_value
 from store.inspection.field_binder import bind_field
 from store.inspection.field_inference import (
     FoundField,
     apply_type,
     find_number_unit,
-    fit_field,
-    guess_field,
+    fit_numbers,
     has_identifier_name,
 )
 from store.inspection.located_records import SampledRecord
@@ -41,17 +40,26 @@ from store.model.events import ALL_TIME, TimeRange
 from store.model.field_paths import PATH_STEPS_MAX, FieldPath, Step
 from store.model.fields import AttributeType, Field
 from store.model.queries import Order
-from store.model.timestamps import parse_timestamp_ms
 from store.query.planner import ScanPlan, data_span, intersect
 
-from ....decoding.decoder import FaultCount, FaultCounts, Misfit, RecordDecoder, SchemaUses
+from ....decoding.decoder import FaultCount, FaultCounts, Misfit, RecordDecoder, SchemaUses, Tally
 from ....decoding.edge_scan import SEARCHED, UNLIMITED, EdgeScan, Limit, read_batches, scan_edge
-from ....decoding.fidelity import DIFFERENT, Fidelity
+from ....decoding.fidelity import DIFFERENT, Fidelity, to_text
 from ....decoding.field_uses import Use
 from ....decoding.reader import Reading
 from ....number_texts import NUMBER
 from ...syntax.syntax_tree import fold_name
 from .rewriting import NamedField
+from .usual_types import (
+    ValueCounts,
+    choose_usual_field,
+    is_really_mixed,
+    is_word,
+    list_mixed_examples,
+    needs_numbers,
+    needs_text,
+    omit_markers,
+)
 
 
 class Mixed(NamedTuple):
@@ -59,8 +67,14 @@ class Mixed(NamedTuple):
 
     cause: str
     kinds: Collection[AttributeType]
-    fit: Field | None = None
-    """The narrowest field for the sampled values, if their spelling does not matter."""
+
+
+class _SampledText(NamedTuple):
+    """What the sample of a text field has, in case that the statement needs numbers."""
+
+    numbers: Field
+    has_words: bool
+    has_only_markers: bool
 
 
 NEWEST: Final = Limit(200, 2 << 20)
@@ -98,6 +112,8 @@ class FieldSearch:
         self.is_verified = False
         """Whether the types have been checked against every record of the time range."""
         self._load_sample: Callable[[], Sample] | None = None
+        self._load_own_sample: Callable[[], Sample] | None = None
+        self._texts: dict[str, _SampledText] = {}
         self._may_have_exact = False
         self._null_only: dict[str, NamedField] = {}
         self._prefixes: dict[tuple[Step, ...], None] = {(): None}
@@ -109,7 +125,10 @@ class FieldSearch:
         # Only the outcome of a statement's first sample depends on nothing but the key.
         shared, key = None if self._load_sample else scan.cache, None
         self._load_sample = cache(partial(_read_sample, decoder, scan, parts, uses))
-        outcome = self.found, self.mixed, self.spellings, self._null_only, self._prefixes, decoder.fidelities
+        self._load_own_sample = self._load_own_sample or self._load_sample
+        outcome = (
+            self.found, self.mixed, self.spellings, self._texts, self._null_only, self._prefixes, decoder.fidelities
+        )  # fmt: skip
         settings = decoder.describe_settings()
         if shared is not None:
             blocks = [[one.identify() for one in scan_edge(scan, *part)] for part in parts]
@@ -154,6 +173,21 @@ class FieldSearch:
         self.searched_count = max(self.searched_count, min(edge.count, SEARCHED.event_count or 0))
         self.is_exhausted &= edge.is_complete
 
+    def list_untyped(self) -> list[str]:
+        """Return the names whose sampled values are all markers, which a field of any type may have."""
+        return [name for name, text in self._texts.items() if text.has_only_markers]
+
+    def disregard_other_ranges(self, names: Collection[str]) -> None:
+        """Base the warnings about some fields on the statement's own range, although others have given their types."""
+        if not names or self._load_own_sample is None:
+            return
+        for name in names:
+            self.mixed.pop(name, None)
+            self.spellings.pop(name, None)
+        sample = self._load_own_sample()
+        documents = [*map(sample.read, range(len(sample)))]
+        self._find_spellings([*names], self._find_leaves(sample, names), sample.records, documents)
+
     def list_respelled(self) -> list[str]:
         """Return the names that have been found only in another case."""
         return [name for name, one in (self._null_only | self.found).items() if one.name != name]
@@ -171,7 +205,7 @@ class FieldSearch:
             for key, column in self.decoder.decode(batch, fields).columns.items():
                 rows = range(len(batch)) if column.is_null is None else np.flatnonzero(~column.is_null).tolist()
                 if rows and (name := probes[key][0]) in self.list_respelled():
-                    for known in (self.found, self.mixed, self.spellings):
+                    for known in (self.found, self.mixed, self.spellings, self._texts):
                         known.pop(name, None)
                     self._infer(self.decoder.make_sample([*self.decoder.iter_records(batch, rows[:HITS_MAX])]), [name])
             if not self.list_respelled():
@@ -200,25 +234,36 @@ class FieldSearch:
         self.found.update(self._null_only | self.found)
 
     def set_use(self, name: str, use: Use) -> None:
-        """Record what the statement does with a field. Arithmetic makes numbers of mixed quoted and unquoted ones."""
-        path = self.found[name].field.path
-        self.decoder.fidelities[path].use |= use
-        if Use.ARITHMETIC in use and name in self.mixed and (fit := self.mixed[name].fit) and fit.kind in NUMBERS:
-            self.found[name] = self.found[name]._replace(field=fit)
-            del self.mixed[name]
+        """Record what the statement does with a field."""
+        self.decoder.fidelities[self.found[name].field.path].use |= use
 
     def verify(self, scan: ScanPlan, span: TimeRange, names: Collection[str], *, is_exhaustive: bool) -> None:
-        """Widen the types of these fields until they fit the newest records of a time range, or all of them.
+        """Correct the types of these fields by the newest records of a time range, or by all of them.
 
         They are also bound to the writer schemas, as attributes are when they are declared.
         """
+        check = partial(self._check, scan, span, is_exhaustive=is_exhaustive)
+        counts = check(names)
+        # Text is the last resort, so a field that has just become numbers can still return to it.
+        for retype in (self._try_numbers, self._try_text):
+            if retyped := [name for name in names if retype(name, counts[name])]:
+                counts |= check(retyped)
+        for name in names:
+            self._note_mixture(name, counts[name])
+
+    def _check(
+        self, scan: ScanPlan, span: TimeRange, names: Collection[str], *, is_exhaustive: bool
+    ) -> dict[str, ValueCounts]:
+        """Widen the types of these fields until no value is a misfit, and count their values."""
         self._bind(names)
-        widened = set[str]()
+        changed = set[str]()
         faults: FaultCounts = {}
-        for key in VALUE_FAULTS:  # The search for the names may have left the range.
-            self.decoder.faults.pop(key, None)
+        tallies = dict.fromkeys(names, Tally())
+        # The search for the names may have left the range, and an earlier check has had other types.
+        self.decoder.forget_faults([*VALUE_FAULTS, *names])
         edge = EdgeScan(self.decoder, scan, span, UNLIMITED if is_exhaustive else VERIFIED)
         fields, writer_count = self._get_fields(names), self.decoder.writer_count
+        unquoted = [name for name in names if not self._get_fidelity(name).has_quoted]
         for first in edge.read(fields):
             readings: Iterable[Reading] = [first]
             if self.decoder.writer_count > writer_count:
@@ -226,25 +271,75 @@ class FieldSearch:
                 fields.update(self._get_fields(names))
                 readings, writer_count = edge.reader.read(first.records, fields), self.decoder.writer_count
             for reading in readings:
-                widened |= {one.name for one in reading.misfits if one.wider is not None}
+                changed |= {one.name for one in reading.misfits if one.wider is not None}
                 for one in reading.misfits:
                     self._widen(one)
                 fields.update(self._get_fields(names))
                 self.decoder.count_faults(reading.verdicts, faults)
+                for verdict in reading.verdicts:
+                    tallies |= {name: tallies[name].add(tally) for name, tally in verdict.tallies.items()}
         self.is_verified = edge.is_complete
-        # An integer that fitted a long may not fit a double, and a time may not fit a finer unit.
-        if changed := [name for name, one in self._get_fields(widened).items() if not one.kind.is_text]:
-            self.verify(scan, span, changed, is_exhaustive=is_exhaustive)
+        counts = {name: ValueCounts(edge.count, *tallies[name], faults.get(name, FaultCount()).count) for name in names}
+
+        # An integer that fitted a long may not fit a double, a time may not fit a finer unit, and a number in quotes
+        # may be another spelling of an earlier one.
+        changed.update(name for name in unquoted if self._get_fidelity(name).has_quoted)
+        if changed:
+            counts |= self._check(scan, span, sorted(changed), is_exhaustive=is_exhaustive)
+        return counts
+
+    def _try_numbers(self, name: str, counts: ValueCounts) -> bool:
+        """Make numbers of a field that its sample has made text, if the statement or the other records call for it."""
+        text = self._texts.pop(name, None)
+        if text is None:
+            return False
+        is_mixed = name in self.mixed and not NUMBERS.isdisjoint(self.mixed[name].kinds)
+        is_counter = self.decoder.reads_lines and counts.converted_count > 0
+        fidelity = self._get_fidelity(name)
+        if not is_counter and not needs_numbers(fidelity, counts, has_words=text.has_words, is_mixed=is_mixed):
+            return False
+        self._set_field(name, text.numbers)
+        return True
+
+    def _try_text(self, name: str, counts: ValueCounts) -> bool:
+        """Make text of a field that has too many values without a reading."""
+        field, fidelity = self.found[name].field, self._get_fidelity(name)
+        is_stated = fidelity.stated is not None and fidelity.stated.kind is field.kind
+        is_counter = self.decoder.reads_lines and field.kind in NUMBERS
+        if field.kind.is_text or is_stated or is_counter or not needs_text(fidelity, counts):
+            return False
+        record = self.decoder.faults[name].record
+        assert record is not None, "A fault that has been counted has an example."
+        self._widen(Misfit(name, record, self.decoder.read_value(record, field), to_text(field)))
+
+        text_counts = ValueCounts(
+            counts.record_count, counts.value_count + counts.mistyped_count, counts.value_count, 0
+        )
+        if self.is_verified and not is_really_mixed(text_counts):
+            del self.mixed[name]
+        return True
+
+    def _note_mixture(self, name: str, counts: ValueCounts) -> None:
+        is_text = self.found[name].field.kind is AttributeType.STRING
+        if is_text and name not in self.mixed and is_really_mixed(counts):
+            cause = f"{counts.converted_count:,} of its {counts.value_count:,} values have no quotes"
+            self.mixed[name] = Mixed(cause, {AttributeType.STRING, AttributeType.DOUBLE})
 
     def _widen(self, misfit: Misfit) -> None:
         """Take the wider type. A value that no type reads fails the statement only if that reads the record."""
         if (wider := misfit.wider) is not None:
             kinds = {self.found[misfit.name].field.kind, infer_kind(misfit.value)}
-            self.found[misfit.name] = self.found[misfit.name]._replace(field=wider)
-            self.mixed.pop(misfit.name, None)
+            self._set_field(misfit.name, wider)
             if wider.kind.is_text:
                 place = f"offset {misfit.record.record.offset} of partition {misfit.record.partition}"
                 self.mixed[misfit.name] = Mixed(f"{misfit.cause} {show_value(misfit.value)} at {place}", kinds)
+
+    def _set_field(self, name: str, field: Field) -> None:
+        self.found[name] = self.found[name]._replace(field=field)
+        self.mixed.pop(name, None)
+
+    def _get_fidelity(self, name: str) -> Fidelity:
+        return self.decoder.fidelities[self.found[name].field.path]
 
     def _get_fields(self, names: Collection[str]) -> dict[str, Field]:
         return {name: self.found[name].field for name in names}
@@ -258,21 +353,22 @@ class FieldSearch:
         documents = [*map(sample.read, range(len(sample)))]
         if len(self._prefixes) == 1 and any(find_envelope_type(as_object(one) or {}) for one in documents):
             self._prefixes[ENVELOPE_PAYLOAD,] = None
-        wanted = {word for name in names for path in self._list_paths(name) for word in normalize_steps(path.steps)}
-        found = self.decoder.find_fields(sample, lambda step: wanted.issuperset(normalize_steps([step])))
-        leaves = {one.field.path: one for one in found}
+        leaves = self._find_leaves(sample, names)
         members, sparse = _Members(documents), list[str]()
-        for name in [one for one in names if one not in self.found]:
+        untyped = self.list_untyped()
+        for name in [one for one in names if one not in self.found or one in untyped]:
             paths = [_match_case(path, members) or path for path in self._list_paths(name)]
+            if name in untyped:  # Only the type is sought.
+                paths = [self.found[name].field.path]
             for path in paths:
                 values = [value for one in documents if (value := path.find(one)) is not None]
                 if (leaf := leaves.get(path)) is None and not values:
                     continue
                 field = self._choose_field(leaf or _find_element(sample, path, values))
-                if field.kind.is_text and len(examples := _list_examples(values)) > 1:
-                    cause = f"{DIFFERENT} {' and '.join(map(show_value, examples))}"
-                    self.mixed[name] = Mixed(cause, {*map(infer_kind, examples)}, fit_field(path, values))
                 self.found[name] = NamedField(_respell(name, path), field)
+                self._texts.pop(name, None)
+                if field.kind.is_text:
+                    self._describe_text(name, path, values)
                 sparse += [name] if len(values) < len(documents) else []
                 break
             else:
@@ -282,11 +378,28 @@ class FieldSearch:
                     )
         self._find_spellings(sparse, leaves, sample.records, documents)
 
+    def _find_leaves(self, sample: Sample, names: Collection[str]) -> dict[FieldPath, FoundField]:
+        """Return the fields of a sample that have these names in any spelling."""
+        wanted = {word for name in names for path in self._list_paths(name) for word in normalize_steps(path.steps)}
+        found = self.decoder.find_fields(sample, lambda step: wanted.issuperset(normalize_steps([step])))
+        return {one.field.path: one for one in found}
+
+    def _describe_text(self, name: str, path: FieldPath, values: Sequence[object]) -> None:
+        if examples := list_mixed_examples(values):
+            cause = f"{DIFFERENT} {' and '.join(map(show_value, examples))}"
+            self.mixed[name] = Mixed(cause, {*map(infer_kind, examples)})
+        stated = self._get_fidelity(name).stated
+        if stated is not None and stated.kind in NUMBERS:  # The base64 of a decimal can consist of digits.
+            return
+        known = omit_markers(values)
+        numbers = fit_numbers(path, known) or Field(AttributeType.LONG, path)
+        has_only_markers = stated is None and not known
+        self._texts[name] = _SampledText(numbers, any(map(is_word, known)), has_only_markers)
+
     def _choose_field(self, found: FoundField) -> Field:
         field, values, stated, _ = found
-        is_open = stated is None and field.kind is not AttributeType.STRING  # A second guess would be text again.
-        if is_open and _reads_text_as_numbers(field := guess_field(field.path, values, is_query=True), values):
-            field = Field(AttributeType.STRING, field.path)
+        if stated is None:
+            field = choose_usual_field(field.path, values)
         unit = find_number_unit(values) if stated is None and field.kind is AttributeType.TIMESTAMP else None
         self.decoder.fidelities[field.path] = Fidelity(
             stated, unit, longest=_find_longest_number(values), is_identifier=has_identifier_name(field.path)
@@ -309,10 +422,9 @@ class FieldSearch:
             path = self.found[name].field.path
             similar = alike.get(tuple(normalize_steps(path.steps)), [])[:SPELLINGS_MAX]
             for other in [one for one in similar if one != path and len(one.steps) == len(path.steps)]:
-                rows = [
-                    at for at, one in enumerate(documents) if path.find(one) is None and other.find(one) is not None
-                ]
-                if rows:
+                rows = [at for at, document in enumerate(documents) if other.find(document) is not None]
+                are_different_fields = any(path.find(documents[at]) is not None for at in rows)
+                if rows and not are_different_fields:
                     partition, record = records[rows[-1]]
                     fault = FaultCount(len(rows), len(records), partition, record.offset)
                     self.spellings.setdefault(name, {})[other] = fault
@@ -431,14 +543,9 @@ def _find_element(sample: Sample, path: FieldPath, values: Sequence[object]) -> 
 
 def _find_longest_number(values: Sequence[object]) -> str | None:
     """Return the longest number, quoted or not, if at least half of the distinct values are numbers."""
-    texts = {str(one) for one in values if one != "" and isinstance(one, str | int | float)}
+    texts = {str(one) for one in omit_markers(values) if isinstance(one, str | int | float)}
     numbers = sorted(one for one in texts if re.match(NUMBER, one))
     return max(numbers, key=len) if numbers and 2 * len(numbers) >= len(texts) else None
-
-
-def _reads_text_as_numbers(field: Field, values: Sequence[object]) -> bool:
-    """Return whether a guess takes strings for numbers, which would make "2.10" equal "2.1"."""
-    return field.kind in NUMBERS and all(isinstance(one, str) for one in values)
 
 
 def join_path(path: FieldPath) -> str:
@@ -448,18 +555,3 @@ def join_path(path: FieldPath) -> str:
 
 def _respell(name: str, path: FieldPath) -> str:
     return join_path(path)[-len(name) :] if fold_name(join_path(path)).endswith(fold_name(name)) else name
-
-
-def _list_examples(values: Sequence[object]) -> list[object]:
-    """Return a value of each type. Times are a type if they are at least half of the distinct strings."""
-    examples = {_classify(one): one for one in values}
-    if examples.keys() != {str}:
-        return [*examples.values()]
-    times, others = list[str](), list[str]()
-    for text in dict.fromkeys(map(str, values)):
-        (others if parse_timestamp_ms(text) is None else times).append(text)
-    return [*times[:1], *others[:1]] if len(times) >= len(others) else [others[0]]
-
-
-def _classify(value: object) -> type:
-    return float if as_number(value) is not None else list if as_object(value) is not None else type(value)

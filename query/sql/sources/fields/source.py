@@ -10,7 +10,7 @@ queries for `_value` and `_headers`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, KeysView, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
@@ -65,8 +65,7 @@ class _FieldScan(Extension):
         self.fields.update(source.probes if self.fields else {})
         self._source = source
         self._counts: FaultCounts = {}
-        source.scan_counts.append(self._counts)
-        source.is_filtered |= bool(self.fields and self.conditions)
+        source.scans.append((self.fields.keys(), self._counts))
 
     def make_plan(self) -> ScanPlan:
         # Without declared aggregates, the executors request no summaries.
@@ -89,6 +88,7 @@ class _FieldScan(Extension):
         for misfit in reading.misfits:
             message = describe_misfit(decoder, self.fields[misfit.name], misfit)
             raise MisfitError(message, can_widen=misfit.wider is not None)
+        self._source.met_faults.update(key for verdict in reading.verdicts for key in verdict.faults)
         if self.is_merged:
             decoder.note_faults(reading.verdicts)
         else:
@@ -115,10 +115,12 @@ class FieldSource(RemoteSource):
         self.reader: Final = FieldReader(decoder, scan.cache)
         self.may_compute: Final = may_compute and scan.cache is not None
         self.probes: dict[str, Field] = {}
-        self.scan_counts: Final[list[FaultCounts]] = []
-        self.is_filtered = False
+        self.scans: Final[list[tuple[KeysView[str], FaultCounts]]] = []
+        """The fields that each scan has decoded, and the faults that it has counted."""
+        self.met_faults: Final = set[str]()
         self.decoded_count = 0
         self._span = span
+        self._is_counted = False
 
     def make_plan(self) -> ScanPlan:
         return msgspec.structs.replace(self.inner, sources=[self], schema=self.schema)
@@ -144,14 +146,21 @@ class FieldSource(RemoteSource):
         deque(map(_FieldScan(self, [*self.fields], ()).accept, readings), maxlen=0)
 
     def count_faults(self) -> None:
-        """Count the faults of the whole time range, if a record that the statement has selected has one."""
-        decoder, counts = self.reader.decoder, FaultCounts()
-        met = [(key, one) for own in self.scan_counts for key, one in own.items() if one.count]
-        if met and self.is_filtered and self.estimate(self._span) <= COUNTED_RECORDS_MAX:
+        """Count the faults of the whole time range, unless a scan has done so or the range is too large."""
+        decoder, record_count = self.reader.decoder, self.estimate(self._span)
+
+        def is_whole(names: KeysView[str], counts: FaultCounts) -> bool:
+            return names >= self.fields.keys() and any(one.total >= record_count for one in [*counts.values()])
+
+        is_counted = self._is_counted or any(is_whole(*scan) for scan in self.scans)
+        if not is_counted and record_count <= COUNTED_RECORDS_MAX:
+            whole = FaultCounts()
             for reading in EdgeScan(decoder, self.inner, self._span, UNLIMITED).read(self.fields):
-                decoder.count_faults(reading.verdicts, counts)
-        for key, one in met:
-            decoder.faults[key] = max(decoder.faults.get(key, one), one, key=lambda found: found.count)
+                decoder.count_faults(reading.verdicts, whole)
+            self.scans.append((self.fields.keys(), whole))
+            self._is_counted = True
+        for _, counts in [*self.scans]:
+            decoder.keep_highest(counts)
 
     def aggregate(self, query: AggregateQuery, group_bytes_max: int | None) -> pa.Table:
         self._check_declared([] if self.may_compute else [*self.fields])

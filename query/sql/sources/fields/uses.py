@@ -11,19 +11,22 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from store.decoding.stated_types import EXACT_DIGITS_MAX
+from store.model.timestamps import parse_timestamp_ms
 
-from ....decoding.field_uses import Use
+from ....decoding.field_uses import CASTS, Use
+from ....number_texts import NUMBER
 from ...analysis.functions import Trait, get_row
-from ...analysis.lineage import iter_values, list_stored
+from ...analysis.lineage import TEXT_TYPES, iter_values, list_stored
 from ...binding.bindings import Binding, Column
-from ...syntax.constant_times import get_arguments, get_cast_type
+from ...syntax.constant_times import get_arguments
 from ...syntax.expressions import get_string, has_star, list_alike, list_sort_keys
 from ...syntax.json_arguments import FUNCTIONS as JSON_FUNCTIONS
 from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text
 
 INEQUALITY: Final = re.compile(r"COMPARE_(LESS|GREATER|BETWEEN|NOT_BETWEEN)")
 """Matches the start of the node type of each comparison by size."""
-_TEXT_TYPES: Final = frozenset(("VARCHAR", "TEXT", "STRING"))
+_NUMBER_TYPE: Final = re.compile(r"U?(TINY|SMALL|BIG|HUGE)?INT(EGER|[0-9]*)|BIGNUM|DECIMAL|DOUBLE|FLOAT.?|NUMERIC|REAL")
+_AS_TEXT: Final = Use.SPELLING | Use.TEXT
 
 
 def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:
@@ -71,7 +74,7 @@ def _classify_operands(nodes: Sequence[Json]) -> dict[int, Use]:
         use, operands = _classify(node)
         # `sum(coalesce(a, b))` computes with both columns. A cast does not reach that far, because its operand has
         # already combined them.
-        values = operands if use is Use.CAST else iter_values(operands)
+        values = operands if use in CASTS else iter_values(operands)
         for value in values:
             uses.setdefault(id(value), use)
     return uses
@@ -81,9 +84,7 @@ def _classify(node: Json) -> tuple[Use, list[Json]]:
     """Return how an expression or a query uses its operands, and those operands."""
     function, traits = _get_name(node), get_row(node).traits
     if node.get("class") == "CAST":
-        type_name = get_text(get_node(node, "type_expr"), "type_name")
-        use = Use.DOCUMENT if type_name.upper() == "JSON" else Use.CAST
-        return use, [get_node(node, "child")]
+        return _classify_cast(node), [get_node(node, "child")]
 
     is_arrow = "lhs" in node  # DuckDB parses `document->'name'` as a lambda.
     if function in JSON_FUNCTIONS or is_arrow:
@@ -105,9 +106,23 @@ def _classify(node: Json) -> tuple[Use, list[Json]]:
     return use, keys
 
 
+def _classify_cast(node: Json) -> Use:
+    type_name = _get_cast_name(node)
+    if type_name == "JSON":
+        return Use.DOCUMENT
+    if "try_cast" in node:
+        # A field of numbers may have the very values that a cast to another type looks for.
+        return Use.TRY_CAST if _NUMBER_TYPE.fullmatch(type_name) else Use.TRY_CAST | Use.TEXT
+    return Use.CAST | Use.TEXT if type_name in TEXT_TYPES else Use.CAST
+
+
+def _get_cast_name(node: Json) -> str:
+    return get_text(get_node(node, "type_expr"), "type_name").upper()
+
+
 def _find_needs(expressions: Sequence[Json], binding: Binding) -> dict[Use, list[Json | Column]]:
     """Return the values that must be numbers, those whose spelling matters, and those that ORDER BY ALL sorts."""
-    needs: dict[Use, list[Json | Column]] = {Use.NUMBER: [], Use.SPELLING: [], Use.ORDER: []}
+    needs: dict[Use, list[Json | Column]] = {Use.NUMBER: [], Use.SPELLING: [], _AS_TEXT: [], Use.ORDER: []}
     for expression in expressions:
         need, operands = _classify_need(expression)
         if need is not Use.NONE:
@@ -123,23 +138,24 @@ def _classify_need(node: Json) -> tuple[Use, list[Json]]:
     """Return whether an expression needs numbers, their spelling or neither, and of which operands."""
     function, traits = _get_name(node), get_row(node).traits
     node_type = get_text(node, "type")
-    if get_cast_type(node) in _TEXT_TYPES:
-        return Use.SPELLING, [get_node(node, "child")]
+    if _get_cast_name(node) in TEXT_TYPES:
+        return _AS_TEXT, [get_node(node, "child")]
 
     use, _ = _classify(node)
     is_classified = use is Use.DOCUMENT or Trait.ARITHMETIC in traits or INEQUALITY.match(node_type)
     if is_classified:
         return Use.NONE, []
     if Trait.READS_SPELLING in traits:
-        return Use.SPELLING, get_arguments(node)
+        return _AS_TEXT, get_arguments(node)
 
     # DuckDB converts these operands to one type, so each one says something about the others. NULL fits any type.
     alike = get_arguments(node)[1:] if function == "if" else list_alike(node)
     alike = [operand for operand in alike if not _is_null(operand)]
-    has_text = any(get_string(operand) is not None for operand in alike)
-    if has_text:
-        has_number = any(map(_is_short_number, alike))
-        need = Use.NONE if has_number else Use.SPELLING
+    texts = [text for text in map(get_string, alike) if text is not None]
+    if texts:
+        if any(map(_is_short_number, alike)):
+            return Use.NONE, alike
+        need = _AS_TEXT if any(map(_is_word, texts)) else Use.SPELLING
         return need, alike
     if len(alike) > 1:
         # DuckDB can equate text with a number, but `coalesce(field, 0)` cannot return both.
@@ -154,6 +170,12 @@ def _classify_need(node: Json) -> tuple[Use, list[Json]]:
 def _get_name(node: Json) -> str:
     """Return the name of a called function. Unlike `get_function`, this includes windows and method calls."""
     return get_text(node, "function_name").lower()
+
+
+def _is_word(text: str) -> bool:
+    """Return whether a text is neither a number, nor a time, nor a boolean."""
+    is_boolean = text.lower() in {"true", "false"}
+    return not is_boolean and re.match(NUMBER, text) is None and parse_timestamp_ms(text) is None
 
 
 def _is_null(node: Json) -> bool:
