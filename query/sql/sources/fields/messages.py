@@ -39,6 +39,7 @@ _CASTS: Final = {
     AttributeType.LONG: ("numbers", "DOUBLE"),
     AttributeType.TIMESTAMP: ("times", "TIMESTAMPTZ"),
 }
+_STRINGS: Final = ("strings", "VARCHAR")
 _ACCEPTED: Final = frozenset((Fault.MISTYPED, Fault.UNREADABLE, Fault.MULTILINE, Fault.PARENT))
 """The faults whose nulls TRY_CAST accepts."""
 
@@ -237,25 +238,32 @@ def iter_fault_warnings(
                 continue
             command = make_command(decoder, {one.path.text: one for one in (field, replace(field, path=path))})
             advice += "" if command is None else f" First run: {command}"
+        affected = {name: fields[name]} if name else fields
+        if fault in _ACCEPTED:
+            casts = " and ".join(_format_try_cast(*item) for item in affected.items())
+            advice += f" To accept the nulls, write {casts}."
         message = (
             f"{f'The field {name}' if name else 'The value'} {state} in {found.count:,} of {found.total:,} records of"
             f" topic {topic!r}, such as the one {_locate(found)}: {cause}. {advice}"
         )
         warning = _make_warning(decoder, code, [name] if name else [], replace(found, cause=cause), message, command)
-        affected = [fields[name]] if name else fields.values()
-        is_accepted = fault in _ACCEPTED and all(decoder.fidelities[one.path].accepts_nulls for one in affected)
-        yield warning.to_advice() if is_accepted else warning
+        is_cast = all(decoder.fidelities[field.path].accepts_nulls for field in affected.values())
+        yield warning.to_advice() if is_cast and fault in _ACCEPTED else warning
 
 
 def _explain_mistyped(decoder: RecordDecoder, name: str, field: Field, record: SampledRecord) -> tuple[str, str]:
     """Return the cause and the remedy for a value that has no reading."""
-    held, cast = _CASTS.get(field.kind, ("strings", "VARCHAR"))
+    held, _ = _CASTS.get(field.kind, _STRINGS)
     value = to_printable(show_value(decoder.read_value(record, field)))
-    advice = (
-        f"To see such values, select CAST({quote_name(name)} AS VARCHAR) alone. Correct the producer, or to accept"
-        f" null for them, write TRY_CAST({quote_name(name)} AS {cast})."
-    )
+    advice = "Correct the producer."
+    if not field.kind.is_text:
+        advice += f" To see such values, select CAST({quote_name(name)} AS VARCHAR) alone."
     return f"it is {value}, and the other values are {held}", advice
+
+
+def _format_try_cast(name: str, field: Field) -> str:
+    _, type_name = _CASTS.get(field.kind, _STRINGS)
+    return f"TRY_CAST({quote_name(name)} AS {type_name})"
 
 
 def _make_warning(

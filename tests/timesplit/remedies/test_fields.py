@@ -1,0 +1,86 @@
+"""The errors about undeclared fields have remedies that end them."""
+
+import re
+from unittest.mock import patch
+
+import pytest
+
+import timesplit
+from query.sql.sources.fields import hidden_names
+from store.errors import remove_override
+from timesplit.errors import UnreliableResultError
+
+pytestmark = pytest.mark.clients
+
+
+def read_advice(message: str) -> str:
+    """Return the expression that the last sentence of a message says to write."""
+    return message.rpartition("write ")[2].removesuffix(".")
+
+
+def test_mistyped_value_of_a_field_is_accepted_by_the_cast(user):
+    user.fill("fields_changed", [{"qty": 9}, {"qty": 10}, {"qty": "N/A"}] * 10 + [{"qty": "3 pcs"}])
+    assert user.query("SELECT max(qty), sum(qty) FROM fields_changed") == [(10, 190)]
+    user.insert("fields_changed", [{"qty": "3 pcs"}] * 9)
+    message = user.provoke("mistyped_value", "SELECT sum(qty) FROM fields_changed")
+    assert "10 of 40" in message
+    assert user.query(f"SELECT sum({read_advice(message)}) FROM fields_changed") == [(190,)]
+    text = re.search(r"select (.+?) alone", message)[1]
+    assert ("3 pcs",) in user.query(f"SELECT {text} FROM fields_changed")
+
+
+@pytest.mark.parametrize(
+    ("code", "faulty"), [("unreadable_value", b"x=1"), ("mistyped_parent", {"geo": "unknown"})], ids=["value", "parent"]
+)
+def test_unreadable_value_and_mistyped_parent_of_a_field_are_accepted_by_the_cast(user, code, faulty):
+    user.fill(f"fields_{code}", [{"geo": {"x": 1}}] * 30 + [faulty] * 10)
+    message = user.provoke(code, f"SELECT sum(geo.x) FROM fields_{code}")
+    assert user.query(f"SELECT sum({read_advice(message)}) FROM fields_{code}") == [(30,)]
+
+
+def test_mixed_types_ends_with_either_cast(user):
+    user.fill("fields_mixed", [{"status": status} for status in (200, 99, "timeout", "reset") * 10])
+    assert len(user.query("SELECT status FROM fields_mixed")) == 40
+    message = user.provoke("mixed_types", "SELECT max(status) FROM fields_mixed")
+    as_text, as_numbers = re.findall(r"write (.+?\))\.", message)
+    assert user.query(f"SELECT max({as_text}), max({as_numbers}) FROM fields_mixed") == [("timeout", 200)]
+
+
+def test_missing_field_of_an_undeclared_name_ends_with_both_spellings(user):
+    user.fill("fields_spelled", [{"item_count": 1}, {"itemCount": 2}])
+    message = user.provoke("missing_field", "SELECT sum(item_count) FROM fields_spelled")
+    assert user.query(f"SELECT sum({read_advice(message)}) FROM fields_spelled") == [(3,)]
+
+
+def test_hidden_field_ends_with_the_qualified_name(user):
+    user.fill("fields_hidden", [{"net": 4, "price": 1}, {"net": 1, "price": 9}])
+    statement = "SELECT net * 2 AS price FROM fields_hidden WHERE {} > 5"
+    message = user.provoke("hidden_field", statement.format("price"))
+    name = re.search(r"write (\S+)\. ", message)[1]
+    assert user.query(statement.format(name)) == [(2,)]
+
+
+def test_ordinary_aliases_hide_no_field(user):
+    user.fill("fields_aliased", [{"time": 1, "qty": 2, "page": "A"}, {"time": 2, "qty": 3, "page": "A"}])
+    user.fill("fields_pages", [{"page": "A", "title": "Home"}])
+    for text in (
+        "SELECT sum(qty) AS qty FROM fields_aliased GROUP BY page HAVING sum(qty) > 0 ORDER BY qty",
+        "SELECT sum(qty) AS qty, lower(page) AS page FROM fields_aliased GROUP BY page ORDER BY sum(qty)",
+        "SELECT sum(qty), date_trunc('day', _ts) AS time FROM fields_aliased GROUP BY time ORDER BY time",
+        "SELECT sum(qty) AS qty FROM fields_aliased JOIN fields_pages USING (page) GROUP BY title",
+        'SELECT sum("source"."qty") AS "qty" FROM (SELECT a.qty AS "qty" FROM fields_aliased a) AS "source"',
+        "WITH s AS (SELECT page, sum(qty) AS qty FROM fields_aliased GROUP BY 1)"
+        " SELECT qty FROM s JOIN fields_pages p ON p.page = s.page",
+    ):
+        assert [row[0] for row in user.query(text)] == [5], text
+
+
+def test_unchecked_spelling_ends_with_the_name_of_the_attribute(tmp_path):
+    with timesplit.open(tmp_path) as database, patch.object(hidden_names, "find_any_path", side_effect=OSError("disk")):
+        database.create_topic("t", schema={"Qty": "long"})
+        database.insert("t", [{"Qty": 2}])
+        with pytest.raises(UnreliableResultError) as raised:
+            database.sql("SELECT sum(qty) FROM t")
+        assert raised.value.code == "unchecked_spelling"
+        name = read_advice(remove_override(str(raised.value)))
+        assert database.sql(f"SELECT sum({name}) AS n FROM t").to_pylist() == [{"n": 2}]
