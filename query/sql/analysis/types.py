@@ -93,7 +93,7 @@ def parse_type(sql: str) -> SqlType:
     """Convert a type that is written as in the result of DESCRIBE. The members of a struct stay in `sql`."""
     name = re.sub(r"(?s)\(.*\)", "", sql)
     dimensions = name.count("[")
-    scale = re.search(r",(\d+)\)$", sql)
+    scale = re.search(r", ?(\d+)\)$", sql)
     return SqlType(
         Kind.LIST if dimensions else _PLANNED_KINDS.get(name, Kind.OTHER),
         sql=sql,

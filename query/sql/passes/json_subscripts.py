@@ -7,10 +7,10 @@ from store.model.schema import AttributeType
 
 from ..analysis.functions import Trait, get_row
 from ..analysis.lineage import Value, iter_values, list_operands
-from ..analysis.types import TypeFinder
+from ..analysis.types import Kind, TypeFinder
 from ..binding.bindings import Binding, Column
 from ..syntax.quoting import quote_name
-from ..syntax.syntax_tree import Json, fold_name, get_nodes
+from ..syntax.syntax_tree import Json, fold_name, get_nodes, get_strings
 from .draft import Draft
 
 _NUMBER_LISTS: Final = "Use BIGINT[] instead for whole numbers, and DOUBLE[] for fractions."
@@ -36,6 +36,8 @@ def check_subscripts(draft: Draft) -> bool:
         if not isinstance(operand, Column) and operand.get("class") == "STAR":
             _check_star(operand, draft.binding, types)
         found = types.find(operand)
+        if found.kind is Kind.UNKNOWN:
+            _check_selected_by_star(operand, draft.binding, types)
         if found.json_columns:
             raise _make_error(found.json_columns[0], draft)
         # For DuckDB's type JSON, as after `->`, only a plain subscript reads an element.
@@ -57,7 +59,7 @@ def _find_list_operand(expression: Json, binding: Binding) -> Value | None:
     return None
 
 
-def _check_star(star: Json, binding: Binding, types: TypeFinder) -> None:
+def _check_star(star: Value, binding: Binding, types: TypeFinder) -> None:
     """Only DuckDB knows which columns COLUMNS() selects, so none of its sources may have JSON."""
     for value in iter_values([star], binding):
         found = types.find(value)
@@ -66,6 +68,25 @@ def _check_star(star: Json, binding: Binding, types: TypeFinder) -> None:
                 "COLUMNS() may select JSON text, so a subscript, IN or len() would apply to its characters. Name each"
                 " column, or write COLUMNS(...)::VARCHAR for their texts."
             )
+
+
+def _check_selected_by_star(operand: Value, binding: Binding, types: TypeFinder) -> None:
+    """Check a name that may be one of the columns which COLUMNS() selects in a subquery."""
+    if isinstance(operand, Column) or operand.get("class") != "COLUMN_REF":
+        return
+    column = binding.resolve(operand)
+    origins = [] if column is None else column.list_origins()
+    for origin in origins:
+        if origin.expression is not None and origin.expression.get("class") == "STAR":  # It has an alias.
+            _check_star(origin.expression, binding, types)
+    if any(origin.stored or origin.expression for origin in origins):
+        return
+    name = fold_name(get_strings(operand, "column_names")[-1])
+    for query in binding.selects:
+        if any(item.get("class") == "STAR" and "expr" in item for item in get_nodes(query.node, "select_list")):
+            for source in query.sources:
+                if name in source.columns:
+                    _check_star(source.columns[name], binding, types)
 
 
 def _make_error(column: Column, draft: Draft) -> InvalidQueryError:

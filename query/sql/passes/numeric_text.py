@@ -16,6 +16,7 @@ from store.model.fields import AttributeType
 
 from ...number_texts import DECIMAL_DIGITS_MAX, count_digits
 from ..analysis.lineage import SUBSCRIPTS, iter_values
+from ..analysis.types import parse_type
 from ..binding.bindings import Column, Join, Source
 from ..binding.bound_plan import read_marked_types
 from ..sources.fields.uses import INEQUALITY
@@ -68,9 +69,12 @@ def keep_fractions(draft: Draft) -> bool:
     types |= draft.find_types([one for own, _ in uses for one in own if not types[id(one)]], casts)
     changes = [change for use in uses for change in _iter_casts(*use, types, draft)]
     changed = {id(one) for one, _ in changes}
+    stored_texts = {id(one) for one, _ in changes if _get_stored_type(draft.binding.list_origins(one)) == _TEXT}
     for operand, kind in reversed(changes):
         is_plain = sum(id(one) in changed for one in walk(operand)) > _NESTED_MAX or _read_fraction(operand, draft)
         if (call := nullifs.get(id(operand))) is None:
+            if id(operand) in stored_texts and kind != "DOUBLE":
+                wrap(operand, partial(_mark_excess_digits, scale=parse_type(kind).scale))
             wrap(operand, partial(make_cast if is_plain else _make_number, type_name=kind))
         elif is_plain:  # `nullif` must still return its text, which DuckDB converts to the type of the other argument.
             wrap(get_arguments(call)[-1], partial(make_cast, type_name=kind))
@@ -165,6 +169,12 @@ def _make_number(text: Json, type_name: str) -> Json:
     number, integer = _make_try_cast(text, type_name), make_cast(make_cast(deepcopy(text), "BIGINT"), type_name)
     # DuckDB would move a repeated cast out of COALESCE, and then apply it to every row.
     return make_case(_make_null_test(deepcopy(number)), integer, number)
+
+
+def _mark_excess_digits(text: Json, scale: int) -> Json:
+    """End a fraction that a decimal would round with a 1 in its last place, so that it equals no shorter number."""
+    pattern = rf"(\.[0-9]{{{max(scale - 1, 0)}}})[0-9]0*[1-9][0-9]*"
+    return make_call("regexp_replace", text, make_string(pattern), make_string(r"\11"))
 
 
 def _make_fraction(column: str) -> Json:

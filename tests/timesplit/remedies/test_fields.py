@@ -3,6 +3,7 @@
 import re
 from unittest.mock import patch
 
+import psycopg
 import pytest
 
 import timesplit
@@ -84,3 +85,12 @@ def test_unchecked_spelling_ends_with_the_name_of_the_attribute(tmp_path):
         assert raised.value.code == "unchecked_spelling"
         name = read_advice(remove_override(str(raised.value)))
         assert database.sql(f"SELECT sum({name}) AS n FROM t").to_pylist() == [{"n": 2}]
+
+
+def test_the_length_of_aggregated_json_is_rejected_in_the_dialect_duckdb(user):
+    user.fill("fields_names", [{"name": "a"}, {"name": "b"}], schema={"name": "string"})
+    with user.postgres.transaction():
+        user.postgres.execute("SET LOCAL postgres_dialect = duckdb")
+        with pytest.raises(psycopg.Error, match="JSON text"):
+            user.query("SELECT length(jsonb_agg(name)) FROM fields_names")
+        raise psycopg.Rollback

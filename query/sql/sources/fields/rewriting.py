@@ -116,8 +116,14 @@ class _Rewriter:
 
     def exclude_added(self, star: Star) -> None:
         excluded = cast("list[str]", star.node.get("exclude_list", []))
+        replaced = {fold_name(get_text(entry, "key")) for entry in get_nodes(star.node, "replace_list")}
         for item in star.items:
             for column in self.added.get(item.relation, ()):
+                if fold_name(column) in replaced:
+                    raise InvalidQueryError(
+                        f"The field {column} is not an attribute, so a star omits it and REPLACE cannot change it."
+                        f" Add the new value after the star instead, as in `SELECT *, … AS {column}`."
+                    )
                 if fold_name(column) in map(fold_name, excluded):
                     continue
                 if star.is_in_join:

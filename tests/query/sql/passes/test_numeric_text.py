@@ -58,6 +58,13 @@ async def test_a_quoted_fraction_is_not_rounded(tmp_path):
         assert await topics.rows(f"SELECT {wrong}, qty = '65e-1', qty <> '7.0' FROM t") == [(False,) * 7]
 
 
+async def test_text_with_more_digits_than_a_decimal_does_not_equal_a_shorter_number(tmp_path):
+    words = ["10", f"10.{'0' * 30}", f"10.{'0' * 30}1", f"9.{'9' * 30}", f"10.{'0' * 18}4"]
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"word": word, "qty": 10} for word in words], schema=SCHEMA)
+        assert await topics.rows("SELECT count_if(word = 10), count_if(word <> qty) FROM t") == [(2, 3)]
+
+
 async def test_a_join_by_name_keeps_fractions_and_hexadecimal_text_still_matches(tmp_path):
     texts, numbers = "(SELECT word q FROM t) a", "(SELECT qty q FROM t) b"
     async with open_topics(tmp_path) as topics:
