@@ -281,6 +281,8 @@ class SqlService:
             sources = await open_for_definition(request, authorized)
             resolved = await resolve_fields(request, authorized, sources)
             resolved = await check_hidden_fields(request, resolved, sources)
+            if resolved.warnings:  # The steps would keep one meaning of an ambiguous name without a word.
+                raise InvalidQueryError(resolved.warnings[0].message)
             session = await configure_for_description(request, resolved, sources)
             return await build_template(request, resolved, session, change)
 
@@ -296,7 +298,7 @@ class SqlService:
             snapshots = await take_snapshots(request.node, spans, Finality.NO_ATTRIBUTES)
             request.executor.use_snapshots([*snapshots.values()])
             request.enter_empty_sandbox()
-            await report_hidden_fields(request, names, snapshots, spans, is_postgresql=False)
+            await report_hidden_fields(request, names, snapshots, spans)
 
     @contextmanager
     def _open_request(

@@ -61,8 +61,6 @@ def add_view_attributes(
         topics |= statement.tables
     hidden += [one for one in binding.hidden if _find_attribute(declared, topics[one.table], one.name)]
     warnings = [warn_hidden(topics[one.table], one) for one in dict.fromkeys(hidden) if not one.attribute]
-    if warnings and statement.is_postgresql:  # PostgreSQL would read the attribute.
-        raise InvalidQueryError(warnings[0].message)
     return ViewAttributes(statement, {**schemas, **added}, warnings)
 
 

@@ -307,7 +307,7 @@ async def _run_bound(
     if not plan.reads_time:
         warnings = omit_mistimed(warnings)
     if checks_hidden and plan.hidden:
-        hidden = await report_hidden_fields(request, plan.hidden, {plan.topic: snapshot}, spans, plan.is_postgresql)
+        hidden = await report_hidden_fields(request, plan.hidden, {plan.topic: snapshot}, spans)
         warnings = [*warnings, *hidden]
     if plan.is_latest:
         latest = await _select_latest(request, plan, bound, snapshot)

@@ -6,7 +6,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from sharding.api.streams import StreamSnapshot
-from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TimeRange
 from store.model.schema import Schema
@@ -116,7 +115,7 @@ async def check_hidden_fields(
             names.append((topic, name))
     if not names:
         return resolved
-    warnings = await report_hidden_fields(request, names, sources.snapshots, sources.spans, statement.is_postgresql)
+    warnings = await report_hidden_fields(request, names, sources.snapshots, sources.spans)
     return replace(resolved, warnings=[*resolved.warnings, *warnings])
 
 
@@ -125,11 +124,7 @@ async def report_hidden_fields(
     names: Sequence[tuple[str, HiddenName]],
     snapshots: Mapping[str, StreamSnapshot],
     spans: Mapping[str, TimeRange],
-    is_postgresql: bool,
 ) -> list[TopicWarning]:
     """Search the topics for fields with these names. Raises: InvalidQueryError."""
     now_us = request.inputs.now_us or 0
-    warnings = await request.context.hidden_fields.check(names, snapshots, spans, now_us, request.executor)
-    if warnings and is_postgresql:  # PostgreSQL would read the field, so the result would differ from its result.
-        raise InvalidQueryError(warnings[0].message)
-    return warnings
+    return await request.context.hidden_fields.check(names, snapshots, spans, now_us, request.executor)

@@ -8,7 +8,6 @@ import pytest
 
 import timesplit
 from query.sql.sources.fields import hidden_names
-from store.errors import remove_override
 from timesplit.errors import UnreliableResultError
 
 pytestmark = pytest.mark.clients
@@ -16,7 +15,7 @@ pytestmark = pytest.mark.clients
 
 def read_advice(message: str) -> str:
     """Return the expression that the last sentence of a message says to write."""
-    return message.rpartition("write ")[2].removesuffix(".")
+    return message.splitlines()[0].rpartition("write ")[2].removesuffix(".")
 
 
 def test_mistyped_value_of_a_field_is_accepted_by_the_cast(user):
@@ -70,8 +69,7 @@ def test_ordinary_aliases_hide_no_field(user):
         "SELECT sum(qty), date_trunc('day', _ts) AS time FROM fields_aliased GROUP BY time ORDER BY time",
         "SELECT sum(qty) AS qty FROM fields_aliased JOIN fields_pages USING (page) GROUP BY title",
         'SELECT sum("source"."qty") AS "qty" FROM (SELECT a.qty AS "qty" FROM fields_aliased a) AS "source"',
-        "WITH s AS (SELECT page, sum(qty) AS qty FROM fields_aliased GROUP BY 1)"
-        " SELECT qty FROM s JOIN fields_pages p ON p.page = s.page",
+        "SELECT qty FROM (SELECT page, sum(qty) qty FROM fields_aliased GROUP BY 1) JOIN fields_pages USING (page)",
     ):
         assert [row[0] for row in user.query(text)] == [5], text
 
@@ -83,7 +81,7 @@ def test_unchecked_spelling_ends_with_the_name_of_the_attribute(tmp_path):
         with pytest.raises(UnreliableResultError) as raised:
             database.sql("SELECT sum(qty) FROM t")
         assert raised.value.code == "unchecked_spelling"
-        name = read_advice(remove_override(str(raised.value)))
+        name = read_advice(str(raised.value))
         assert database.sql(f"SELECT sum({name}) AS n FROM t").to_pylist() == [{"n": 2}]
 
 

@@ -180,7 +180,7 @@ def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Itera
 
 def warn_hidden(topic: str, hidden: HiddenName) -> TopicWarning:
     name = hidden.name
-    cause = f"{name} refers to an alias or to a column of another table, and not to the field of topic {topic!r}"
+    cause = f"{name} refers to an alias or to a column of another table, but topic {topic!r} also has such a field"
     message = (
         f"The name {cause}. For the field, write {quote_name(hidden.qualifier or 'SUBQUERY')}.{name}. Otherwise, rename"
         " the alias or qualify the column."

@@ -76,8 +76,9 @@ async def test_an_alias_or_a_joined_attribute_that_hides_a_field_keeps_its_meani
         await topics.produce("u", [{"city": "Lima"}])
         for text, value, remedy in 2 * [
             ("SELECT city AS region FROM t WHERE region = 'Oslo'", "Oslo", '"t".region'),
-            ("SELECT city AS region FROM t GROUP BY region", "Oslo", '"t".region'),
-            ("SELECT _value->>'city' AS region FROM t GROUP BY region", "Oslo", '"t".region'),
+            ("SELECT city AS region FROM t GROUP BY region, city", "Oslo", '"t".region'),
+            ("SELECT city AS region FROM t GROUP BY region", "Oslo", None),
+            ("SELECT _value->>'city' AS region FROM t GROUP BY region", "Oslo", None),
             ("SELECT city FROM t, u AS b", "Oslo", '"b".city'),
             ("SELECT city AS region FROM t WHERE \"t\".region = 'EU'", "Oslo", None),
             ('SELECT "b".city FROM t, u AS b', "Lima", None),
@@ -87,6 +88,14 @@ async def test_an_alias_or_a_joined_attribute_that_hides_a_field_keeps_its_meani
         ]:
             assert await topics.rows(text) == [(value,)], text
             assert [remedy in one.message for one in await topics.warnings(text)] == [True] * bool(remedy), text
+
+
+async def test_only_the_records_of_its_own_time_range_make_an_alias_ambiguous(tmp_path):
+    text = "SELECT n AS region FROM t WHERE region > 0 AND _ts {} '2023-11-14 22:13:20.001'"
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"n": 1}, {"n": 2, "region": 3}], schema=Schema.of({"n": "long"}))
+        for operator, codes in 2 * [(">=", ["hidden_field"]), ("<", [])]:
+            assert [warning.code for warning in await topics.warnings(text.format(operator))] == codes
 
 
 async def test_a_name_never_reads_the_field_in_another_case_if_the_topic_has_both(tmp_path, monkeypatch):

@@ -54,15 +54,13 @@ def make_values(usual, unusual):
 async def test_an_unusual_value_is_kept(tmp_path, monkeypatch, limits):
     if limits is not None:
         limit_searches(monkeypatch, **limits)
-    # Arithmetic on a field that seems to be text fails before the scan.
-    pairs = {name: one for name, one in PAIRS.items() if not limits or name != "cost"}
-    records = [("{" + ",".join(f'"{name}":{one[at]}' for name, one in pairs.items()) + "}").encode() for at in (0, 1)]
+    records = [("{" + ",".join(f'"{name}":{one[at]}' for name, one in PAIRS.items()) + "}").encode() for at in (0, 1)]
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", make_values(*records))
-        columns = ", ".join(one[2].format(name) for name, one in pairs.items())
+        columns = ", ".join(one[2].format(name) for name, one in PAIRS.items())
         rows = await topics.rows(f"SELECT {columns} FROM t ORDER BY _offset")
-        assert {name: (*found,) for name, *found in zip(pairs, *rows[2:4], strict=True)} == {
-            name: one[3:] for name, one in pairs.items()
+        assert {name: (*found,) for name, *found in zip(PAIRS, *rows[2:4], strict=True)} == {
+            name: one[3:] for name, one in PAIRS.items()
         }
         assert await topics.rows("SELECT sum(p) FROM (SELECT price AS p FROM t)") == [(380,)]
         assert await topics.rows("SELECT count(DISTINCT firmware) * 1, max(price) FROM t") == [(2, 9.5)]
@@ -82,7 +80,7 @@ async def test_mixed_numbers_are_text_only_where_their_spelling_counts(tmp_path)
         "SELECT DISTINCT m FROM t ORDER BY m DESC": (100,),
         "SELECT firmware, count(*) FROM t WHERE k < 2 GROUP BY 1 ORDER BY 1 DESC": ("9.50", 1),
         "SELECT coalesce(m, '') FROM t WHERE m LIKE '%.50' ORDER BY m": ("9.50",),
-        "SELECT count(DISTINCT m), count(DISTINCT doc) FROM t": (4, 4),
+        "SELECT count(DISTINCT m), count(DISTINCT doc), count(DISTINCT firmware) FROM t": (3, 4, 4),
     }
     values = [(9.5, {"a": 1}), ("9.50", "12"), (10, 12), ("100", '"12"')]
     async with open_topics(tmp_path) as topics:

@@ -210,25 +210,27 @@ async def test_names_resolve_as_if_the_fields_were_columns(tmp_path):
                 await start("SELECT pages FROM clicks", (), REQUESTER)
 
 
-async def test_a_value_that_does_not_fit_widens_the_type_or_fails(tmp_path, monkeypatch):
+async def test_a_value_that_does_not_fit_widens_the_type_or_is_counted(tmp_path, monkeypatch):
     limit_searches(monkeypatch, VERIFIED=10, SEARCHED=60)
     values = [{"n": 1, "late": 1, "text": 1, "flag": True} for _ in range(100)]
-    values[95]["n"], values[3]["late"], values[94]["text"] = 1.5, 1.5, "n/a"
+    values[95]["n"], values[3]["late"], values[94]["text"] = 1.5, 1.5, "oops"
     values[0]["oldest"], values[55]["rare"], values[4]["buried"] = 1, 2, 3
     values[93]["flag"] = {"a": 1}
-    values[96]["x"], values[97]["x"] = float("nan"), 2.5
+    values[96]["x"], values[97]["x"] = float("inf"), 2.5
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", [*values, b'{"bad": "\\ud800"}', b"not JSON", None, {"bad": "x"}])
         assert await topics.rows("SELECT sum(n), sum(late), sum(oldest), sum(rare) FROM t") == [(100.5, 100.5, 1, 2)]
-        assert await topics.rows("SELECT count(text), min(flag), max(flag) FROM t") == [(100, "true", '{"a":1}')]
+        assert await topics.rows("SELECT count(text), count(flag), max(flag) FROM t") == [(99, 99, True)]
+        assert await topics.rows("SELECT max(text::VARCHAR), max(flag::VARCHAR) FROM t") == [("oops", '{"a":1}')]
         assert await topics.rows("SELECT sum(x) FROM t") == [(2.5,)]
         assert ("mistyped", 96) in [(one.problem, one.offset) for one in await topics.warnings("SELECT sum(x) FROM t")]
-        mixed, unreadable = await topics.warnings("SELECT max(text) FROM t")
-        assert (mixed.problem, '"n/a"' in mixed.message) == ("mistyped", True)
+        stray, unreadable = sorted(await topics.warnings("SELECT max(text) FROM t"), key=lambda one: one.code)
+        assert (stray.code, stray.count, '"oops"' in stray.message) == ("mistyped_value", 1, True)
         assert (unreadable.problem, unreadable.count, unreadable.offset) == ("unreadable", 1, 101)
-        for name, fact in {"text": '"n/a"', "buried": "newest 60", "length(bad)": "offset 100"}.items():
-            with pytest.raises(InvalidQueryError, match=fact):
-                await topics.rows(f"SELECT sum({name}) FROM t")
+        invalid = await topics.warnings("SELECT sum(length(bad)) FROM t")
+        assert ("mistyped_value", 100) in [(one.code, one.offset) for one in invalid]
+        with pytest.raises(InvalidQueryError, match="newest 60"):
+            await topics.rows("SELECT sum(buried) FROM t")
         assert await topics.rows("SELECT sum(buried) FROM t WHERE _ts < '2023-11-14 22:13:20.05'") == [(3,)]
 
         many = "SELECT late, unnest(range(20000)) FROM (SELECT late FROM t ORDER BY _ts LIMIT 1)"
@@ -315,7 +317,7 @@ async def test_points_are_read_without_the_setting_and_beyond_the_limit_on_attri
         multiline, mistyped, slow = await topics.warnings(text)
         assert [(one.problem, one.offset) for one in (multiline, mistyped)] == [("multiline", 300), ("mistyped", 300)]
         await topics.run_command(slow.command)
-        await topics.run_command(mistyped.command)
+        await topics.run_command("timesplit topics alter m --attribute 'value_text=string from value'")
         assert await topics.rows(text) == expected
         assert await topics.rows("SELECT max(value_text), sum(m0) FROM m") == [("up", 1.5)]
         every = f"SELECT list_sum([{', '.join(f'sum(m{n})' for n in range(300))}]) FROM m"

@@ -1,7 +1,8 @@
-"""Markers and strays change neither the type of an undeclared field nor a result, and a changed producer is an error."""
+"""Markers and strays change neither the type of an undeclared field nor a result, but a changed producer fails."""
 
 import json
 import random
+from collections import Counter
 
 import duckdb
 import pyarrow as pa
@@ -107,13 +108,13 @@ async def test_untidy_records_give_duckdbs_results_for_the_cleaned_ones(tmp_path
                 if "ORDER BY" in text:
                     assert rows == expected, (text, topic)
                 else:
-                    assert sorted(map(repr, rows)) == sorted(map(repr, expected)), (text, topic)
+                    assert Counter(rows) == Counter(expected), (text, topic)
 
 
 async def test_a_marker_is_no_fault_and_stays_text_where_the_statement_asks_for_text(tmp_path):
     results = {
         "max(qty), max(note), count(note)": (10, "N/A", 4),
-        "sum(qty::DOUBLE) FILTER (qty <> 'N/A' AND qty <> '')": (19,),
+        "sum(nullif(nullif(qty, 'N/A'), '')::DOUBLE)": (19,),
         "count_if(qty::VARCHAR = 'N/A')": (1,),
         "count_if(qty = '9')": (1,),
         "sum(blank), max(blank)": (None, None),
@@ -170,7 +171,7 @@ async def test_other_ranges_give_a_field_its_type_but_not_their_faults(tmp_path)
 
 
 async def test_a_mixed_field_is_an_error_only_where_its_type_matters(tmp_path):
-    values = [{"status": status, "title": "Dune", "p": 1, "P": 2} for status in (200, 99, "timeout", "reset") * 10]
+    values = [{"status": status, "title": "Dune", "p": 1, "P": 2} for status in (200, 404, "timeout", "reset") * 10]
     values += [{"title": 1984, "P": 3}, {"title": {"en": "Zoo"}}]
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", values)
@@ -179,7 +180,7 @@ async def test_a_mixed_field_is_an_error_only_where_its_type_matters(tmp_path):
         for text, expected in {
             "count(DISTINCT status) FROM t": (4,),
             "status FROM t WHERE status = 'timeout' LIMIT 1": ("timeout",),
-            "max(status::VARCHAR), max(TRY_CAST(status AS INTEGER)) FROM t": ("timeout", 200),
+            "max(status::VARCHAR), max(TRY_CAST(status AS INTEGER)) FROM t": ("timeout", 404),
             "sum(p) FROM t": (40,),
         }.items():
             assert await run(topics, f"SELECT {text}") == ([expected], []), text
