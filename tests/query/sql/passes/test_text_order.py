@@ -112,7 +112,7 @@ CLEAR = {
     "SELECT symbol, price FROM t UNION SELECT symbol, price FROM t ORDER BY t.symbol, price": ("a", "9.50"),
     "SELECT count(*) FROM t WHERE price > '50'": (1,),
     "SELECT quantile_disc(price, [0, 1])[1], sum(price), max(price) FROM t": (9.5, 130.75, 100),
-    "SELECT arg_max(_offset, price), quantile_disc(price, 1) FROM t GROUP BY symbol ORDER BY symbol": (0, "9.50"),
+    "SELECT arg_max(_offset, price), quantile_disc(price, 1) FROM t GROUP BY symbol ORDER BY symbol": (0, 9.5),
     "SELECT list_sort(list(price)), max(price, 1) FROM t WHERE symbol = 'b'": (["10.25", "11.00"], ["11.00"]),
     "FROM (SELECT symbol, price FROM t) PIVOT (max(price) FOR symbol IN ('a', 'b'))": ("9.50", "11.00"),
     "SELECT a.price FROM t a JOIN t b ON a.symbol = b.symbol AND a.price > b.price": ("11.00",),

@@ -7,8 +7,8 @@ TIMES = [{"t": "2026-01-01T10:00:00+02:00"}, {"t": "2026-01-01T09:00:00Z"}]
 VALUES = [
     {"Amount": 5, "Geo": {"x": 1}, "itemCount": 1, "u": 1, "U": 2, "note": "2026-01-01T09:00:00Z"},
     {"amount": 7, "geo": {"x": 2}, "item_count": 3, "note": "a"},
-    {"amount": 7, "t": "soon", "note": "b"},
-    {"t": "later"},
+    {"amount": 7, "t": "(soon)", "note": "b"},
+    {"t": "(later)"},
     *TIMES,
 ]
 
