@@ -85,6 +85,7 @@ _BARE_SELECT: Final = frozenset(("type", "cte_map", "select_list", "from_table",
 _HEX: Final = re.compile(r"\\x((?>\s*[0-9a-fA-F]{2})*+)\s*")
 _ESCAPED: Final = re.compile(r"(?>[^\\]|\\\\|\\[0-3][0-7]{2})*+")
 _ESCAPE: Final = re.compile(rb"\\(\\|[0-7]{3})")
+_CONDITION_CLAUSES: Final = ("where_clause", "having", "qualify", "condition", "filter", "when_expr")
 _ELEMENT: Final = re.compile(r'\s*+(?:"((?>[^"\\]|\\.)*+)"\s*+|([^"{},\\]++))', re.DOTALL)
 _ARRAY: Final = re.compile(rf"\{{(?:{_ELEMENT.pattern}(?>,{_ELEMENT.pattern})*+)?\}}", re.DOTALL)
 
@@ -100,6 +101,7 @@ def rewrite_statement(tree: Json, text: str, *, is_postgresql: bool) -> bool:
         is_changed |= _remove_collation(node)
         is_changed |= _remove_schema(node)
         is_changed |= is_postgresql and _cast_to_jsonb(node)
+        is_changed |= is_postgresql and _rename_matches_in_conditions(node)
         for item in get_nodes(node, "select_list"):
             is_changed |= _show_name(item) | _unnest_series(item, is_postgresql=is_postgresql)
         match node.get("class") or node.get("type"):
@@ -252,6 +254,17 @@ def _select_members(node: Json) -> bool:
     return True
 
 
+def _rename_matches_in_conditions(node: Json) -> bool:
+    """Make `regexp_matches` a test in a condition, as in DuckDB. PostgreSQL's rows of matches are an error there."""
+    conditions = [get_node(node, clause) for clause in _CONDITION_CLAUSES if clause in node]
+    if node.get("type") in {"CONJUNCTION_AND", "CONJUNCTION_OR", "OPERATOR_NOT"}:
+        conditions += get_nodes(node, "children")
+    calls = [one for one in conditions if get_function(one) == "regexp_matches" and not is_infix(one)]
+    for call in calls:
+        call["function_name"] = "regexp_like"
+    return bool(calls)
+
+
 def _rewrite_namesake(node: Json, *, is_postgresql: bool) -> bool:
     """Rewrite a call that DuckDB accepts, but for which it returns another result. Raises: InvalidQueryError."""
     name, arguments = get_text(node, "function_name").lower(), get_arguments(node)
@@ -399,8 +412,14 @@ def _rewrite_table_function(node: Json) -> bool:
     function = get_node(node, "function")
     if (name := get_text(function, "function_name").lower()) not in _SCALARS_IN_FROM:
         return False
-    node["function"] = make_call("unnest", make_call("list_value", function))
-    node.setdefault("column_name_alias", [node.setdefault("alias", name)])
+    if node.get("with_ordinality") == "WITH_ORDINALITY":
+        raise InvalidQueryError(f"{name}() returns one row, so it does not support WITH ORDINALITY.")
+    # A subquery keeps an array in one row, whereas PostgreSQL's `unnest` of a list of it would return its elements.
+    alias = get_text(node, "alias") or name
+    [column, *_] = get_strings(node, "column_name_alias") or [alias]
+    select = get_root(make_select(function | {"alias": column}))
+    replace_node(node, {"type": "SUBQUERY", "subquery": {"node": select}})
+    node["alias"] = alias
     return True
 
 

@@ -1,4 +1,4 @@
-"""The catalog as Metabase, DBeaver, Npgsql and ADBC read it. The statements use the same constructs as theirs."""
+"""The catalog as Metabase, DBeaver, Grafana, Npgsql and ADBC read it, with the constructs of their statements."""
 
 from contextlib import asynccontextmanager
 
@@ -51,6 +51,13 @@ DBEAVER = {
     "SELECT r.oid, r.*, pg_get_ruledef(r.oid) FROM pg_rewrite r WHERE rulename <> '_RETURN'::name": [],
     "SELECT rolname FROM pg_roles LEFT JOIN pg_shdescription ON objoid = oid ORDER BY 1": [("bob",), ("timesplit",)],
 }
+SEARCH_PATH = "string_to_array(current_setting('search_path'), ',')"
+GRAFANA = {
+    f"""SELECT table_name FROM information_schema.tables WHERE quote_ident(table_schema) IN (
+        SELECT CASE WHEN trim(s[i]) = '"$user"' THEN user ELSE trim(s[i]) END
+        FROM generate_series(array_lower({SEARCH_PATH}, 1), array_upper({SEARCH_PATH}, 1)) AS i, {SEARCH_PATH} s)
+    AND table_name = 't'""": [("t",)],
+}
 DRIVERS = {
     """SELECT t.typname, CASE WHEN p.proname = 'array_recv' THEN t.typelem END FROM pg_type t
     JOIN pg_proc p ON p.oid = t.typreceive LEFT JOIN pg_range ON rngtypid = t.oid
@@ -82,7 +89,7 @@ async def test_tools_find_each_readable_relation_once(tmp_path):
     async with run_server(tmp_path) as (_, connection):
         for dialect in ("duckdb", "postgresql"):
             await connection.execute(f"SET postgres_dialect = {dialect}")
-            for text, rows in (METABASE | DBEAVER | DRIVERS).items():
+            for text, rows in (METABASE | DBEAVER | GRAFANA | DRIVERS).items():
                 assert await (await connection.execute(text)).fetchall() == rows, text
 
 

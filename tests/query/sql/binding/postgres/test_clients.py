@@ -107,7 +107,8 @@ async def test_clients_find_a_materialized_view_and_see_its_query_only_with_its_
         query = "SELECT _ts, n FROM t WHERE s = 'a'"
         await admin(f"CREATE MATERIALIZED VIEW v AS {query}")
         listing = "SELECT matviewname, definition, pg_get_viewdef(matviewname) FROM pg_matviews"
-        assert await admin(listing) == [["v", query, query]]
+        definition = f"/* postgres_dialect=postgresql TimeZone=UTC */ {query}"
+        assert await admin(listing) == [["v", definition, definition]]
         assert [row[0] for row in await admin(r"\d+ v")] == COLUMNS[:7]
         assert await bob(listing) == []
         await server.access.add_acls([acl("User:bob", name="v")])
@@ -118,7 +119,8 @@ async def test_clients_find_a_materialized_view_and_see_its_query_only_with_its_
 
         def reflect() -> None:
             inspector = sqlalchemy.inspect(engine)
-            assert (inspector.get_materialized_view_names(), inspector.get_view_definition("v")) == (["v"], query)
+            assert inspector.get_materialized_view_names() == ["v"]
+            assert inspector.get_view_definition("v") == definition
             assert [*pd.read_sql_table("v", engine).columns] == COLUMNS[:7]
 
         engine = sqlalchemy.create_engine(server.uri("admin", "secret", "postgresql+psycopg"))

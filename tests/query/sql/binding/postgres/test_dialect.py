@@ -24,7 +24,7 @@ ALICE = PostgresDialect("alice", {"Application_Name": "it's"})
 TOPIC = Topic(topic_id=UUID(int=1), name="a", partition_count=1, replication_factor=1, configs={}, schema=None)
 MATCH = "MATCH_RECOGNIZE (ORDER BY _ts MEASURES a.n AS n PATTERN (a) DEFINE a AS _partition = 0)"
 VALUES = {
-    "[7 / 2, 7 // 2]": [3.5, 3],  # Division is the same on every listener.
+    "[7 / 2, 7 // 2]": [3, 3],
     r"'\x6162'::bytea": b"ab",
     r"'a\\\001é'::pg_catalog.bytea": b"a\\\x01\xc3\xa9",
     r"('\x61' || '62')::bytea": b"ab",
@@ -39,7 +39,7 @@ VALUES = {
     "epoch(TO_TIMESTAMP('1970-01-01 00:01:02.500000', 'YYYY-MM-DD HH24:MI:SS.US'))": 62.5,
     "epoch(to_date('1970-01-02', 'YYYY-MM-DD'))": 86_400,
     "[typeof(1::float), typeof(CAST(1 AS real )), typeof([1]::float[])]": ["DOUBLE", "FLOAT", "DOUBLE[]"],
-    "round((1 / 7)::numeric, 5)": Decimal("0.14286"),
+    "round((1.0 / 7)::numeric, 5)": Decimal("0.14286"),
     "1000000.5::numeric * 1000000::numeric + 0.26::numeric(2, 1)": Decimal("1000000500000.3"),
     "[extract(second FROM TIME '00:01:02.5'), date_part('milliseconds', INTERVAL '1500 us')]": [2.5, 1.5],
     "[format('%s-%s%s%%', 'a', 1, NULL), format('{}%', 1)]": ["a-1%", "1%"],
@@ -79,6 +79,9 @@ async def test_postgres_syntax_applies_only_with_the_dialect(tmp_path):
         table = await read(sql, text)
         assert dict(zip(VALUES, table.to_pylist()[0].values(), strict=True)) == VALUES
         assert (await sql.plan(text, (), None, dialect=ALICE)).schema.types == table.schema.types
+        in_duckdb = PostgresDialect("alice", {**ALICE.settings, "postgres_dialect": "duckdb"})
+        [row] = (await read(sql, text, in_duckdb)).to_pylist()
+        assert dict(zip(VALUES, row.values(), strict=True)) == VALUES | {"[7 / 2, 7 // 2]": [3.5, 3]}
         for expression, fact in (
             ("current_setting('temp_directory')", "temp_directory"),
             ("system.main.current_setting('temp_directory')", "not allowed"),
