@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 import anyio.to_thread
 
 from query.batched_result import BatchedResult, UnsentWarnings
-from query.materialized.definition.statements import ViewStatement
+from query.materialized.definition.statements import DropView, ViewStatement
 from query.sql.binding.parameter_types import ParameterType
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.binding.postgres.types import TEXT
@@ -170,6 +170,8 @@ class PortalExecutor:
         self._state.check_may_change(verb)
         if portal.values:
             raise PostgresError(SqlState.NOT_SUPPORTED, f"{verb} takes no parameters. Write the values as literals.")
+        if not isinstance(change, DropView):
+            self._state.check_time_zone()
         self._change_count += 1
         try:
             notices = await self._change_view(change, self._state.dialect)

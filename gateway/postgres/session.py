@@ -45,7 +45,7 @@ class Session:
         on_error: Callable[[Exception], None] = lambda _: None,
         stall_s: float = 60.0,
         strict: bool | None = None,
-        dialect: str = "duckdb",
+        dialect: str = "postgresql",
         is_standby: Callable[[], bool] = lambda: False,
     ) -> None:
         self._startup = startup

@@ -90,7 +90,7 @@ class SessionState:
         user: str,
         *,
         strict: bool | None = None,
-        dialect: str = "duckdb",
+        dialect: str = "postgresql",
         is_standby: Callable[[], bool] = lambda: False,
     ) -> None:
         self._is_standby = is_standby
@@ -135,8 +135,9 @@ class SessionState:
         return self.settings[name].lower() in _TRUE
 
     def check_time_zone(self) -> None:
-        """Raise PostgresError if a strict client expects its days to begin in another time zone."""
-        if self.is_on(STRICT) and (notice := self._find_zone_notice()):
+        """Raise PostgresError if the client expects its days to begin in another time zone than they would."""
+        notice = self._find_zone_notice()
+        if notice is not None and self.policy.strict is not False:
             raise PostgresError(SqlState.DATA_EXCEPTION, notice)
 
     def _find_zone_notice(self) -> str | None:
@@ -144,7 +145,7 @@ class SessionState:
             return None
         return (
             f"The connection requested the time zone {zone[:100]!r}, but the dialect duckdb runs in UTC. Send"
-            f" SET {DIALECT} = postgresql, or send SET TIME ZONE 'UTC' and convert times with AT TIME ZONE."
+            f" SET TIME ZONE 'UTC' and convert times with AT TIME ZONE, or send SET {DIALECT} = postgresql."
         )
 
     def get_duration_s(self, name: str) -> float | None:
@@ -275,7 +276,7 @@ def _check_value(name: str, value: str) -> str:
         raise PostgresError(
             SqlState.INVALID_VALUE,
             f"The value {value[:100]!r} is not supported for {name}. Its default is {default!r}."
-            + (" The other dialect is 'postgresql'." if name == DIALECT else ""),
+            + (" The other dialect is 'duckdb'." if name == DIALECT else ""),
         )
     if re.fullmatch(_SPELLINGS.get(name, re.escape(default)), value, re.IGNORECASE):
         return default

@@ -168,7 +168,8 @@ def test_the_switch_behaves_like_a_boolean_setting_of_postgresql(node):
 
 
 async def test_a_time_zone_is_not_ignored(node):
-    uri = f"postgresql://al@{get_address(node, 'postgres')}/db?options=-cTimeZone%3DAsia/Tokyo"
+    options = "-cTimeZone%3DAsia/Tokyo%20-cpostgres_dialect%3Dduckdb"
+    uri = f"postgresql://al@{get_address(node, 'postgres')}/db?options={options}"
     connection = await asyncpg.connect(uri)
     try:
         with pytest.raises(asyncpg.DataError, match=r"Asia/Tokyo.*SET TIME ZONE 'UTC'"):

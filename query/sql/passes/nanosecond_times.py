@@ -74,28 +74,58 @@ def admit_far_times(draft: Draft) -> bool:
     After:
         SELECT coalesce(paid_at::TIMESTAMPTZ, '9999-12-31'::TIMESTAMPTZ) AS due FROM events
     """
-    if (fields := draft.fields) is None:
+    if draft.fields is None:
         return False
-    changed = list[Json]()
-    for use in filter(_is_choice, draft.binding.expressions):
-        columns = dict.fromkeys(list_stored(list_alike(use), draft.binding))
-        is_near = all((fold_timestamp_us(one, draft.inputs) or 0) in _PRECISE_RANGE_US for one in list_alike(use))
-        if is_near and not any(fields.has_far_time(*one) for one in columns):
+    bounded, rounded = list[Json](), list[Json]()
+    for choice in filter(_is_choice, draft.binding.expressions):
+        operands = list_alike(choice)
+        columns = dict.fromkeys(list_stored(operands, draft.binding))
+        precise = [column for column in columns if is_precise_field(draft, *column)]
+        far_constants = [operand for operand in operands if _is_far_constant(operand, draft.inputs)]
+        has_far_field = any(draft.fields.has_far_time(*column) for column in columns)
+        if not precise or not (far_constants or has_far_field):
             continue
-        for table, name in columns:
-            if (field := fields.get_fields(table).get(name)) and field.column_type is AttributeType.TIMESTAMP_NS:
-                changed += list_alike(use)
-                cause = f"{name} is combined with a time outside the years 1677 to 2262, so it loses its nanoseconds"
-                draft.warn(
-                    WarningCode.LOST_NANOSECONDS,
-                    table,
-                    name,
-                    cause,
-                    f"The field {cause}. To keep them, use 'infinity' or '-infinity'.",
-                )
-    for one in changed:
-        wrap(one, partial(make_cast, type_name="TIMESTAMPTZ"))
-    return bool(changed)
+        if not has_far_field and _is_compared_with_near_times(choice, draft):
+            # The nearest time that has nanoseconds compares in the same way, so nothing is lost.
+            bounded += far_constants
+            continue
+        rounded += operands
+        for table, name in precise:
+            cause = f"{name} is combined with a time outside the years 1677 to 2262, so it loses its nanoseconds"
+            remedy = (
+                f"To accept microseconds, write {name}::timestamptz. To keep the nanoseconds, write 'infinity' or"
+                " '-infinity' for the other time."
+            )
+            draft.warn(WarningCode.LOST_NANOSECONDS, table, name, cause, f"The field {cause}. {remedy}")
+    for operand in bounded:
+        wrap(operand, partial(make_call, TO_BOUND))
+    for operand in rounded:
+        wrap(operand, partial(make_cast, type_name="TIMESTAMPTZ"))
+    return bool(bounded or rounded)
+
+
+def is_precise_field(draft: Draft, table: str, name: str) -> bool:
+    """Return whether a column is an undeclared field whose times have nanoseconds."""
+    field = None if draft.fields is None else draft.fields.get_fields(table).get(name)
+    return field is not None and field.column_type is AttributeType.TIMESTAMP_NS
+
+
+def _is_far_constant(operand: Json, inputs: StatementInputs) -> bool:
+    time_us = fold_timestamp_us(operand, inputs)
+    return time_us is not None and time_us not in _PRECISE_RANGE_US
+
+
+def _is_compared_with_near_times(choice: Json, draft: Draft) -> bool:
+    """Return whether a choice is only compared with constants between 1677 and 2262, as in `coalesce(…) > now()`."""
+    if get_function(choice) == "nullif":
+        return False
+    for use in draft.binding.expressions:
+        operands = list_alike(use) if use["class"] in {"COMPARISON", "BETWEEN"} else []
+        others = [operand for operand in operands if operand is not choice]
+        if len(others) < len(operands):
+            times_us = [fold_timestamp_us(other, draft.inputs) for other in others]
+            return all(time_us is not None and time_us in _PRECISE_RANGE_US for time_us in times_us)
+    return False
 
 
 def convert_times(draft: Draft) -> bool:

@@ -48,6 +48,7 @@ from .local_times import resolve_zone_names, separate_hours, separate_intervals,
 from .modifier_nesting import nest_misplaced_modifiers
 from .nanosecond_times import admit_far_times, convert_computed_times, convert_times
 from .numeric_text import keep_fractions, keep_joined_fractions, reject_rounded_text
+from .precise_fields import reject_fields_in_utc
 from .record_texts import convert_record_texts
 from .slide_aggregates import aggregate_slides, compute_slide_starts
 from .spaced_offsets import accept_spaced_offsets
@@ -128,6 +129,9 @@ PASSES: Final[Sequence[Pass]] = (
     # Place: before the rewrites, so that it checks what the client wrote. The translation replaces some subscripts.
     # Purposes: a stored view is checked once, by `stored_meanings.py`.
     Pass(check_subscripts, _EXCEPT_STEP),
+    # Place: before the rewrites, which replace the calls that it must recognize.
+    # Purposes: it concerns only undeclared fields, which a view turns into attributes.
+    Pass(reject_fields_in_utc, Purpose.DESCRIBE | Purpose.RUN),
     # Place: before the passes that need a plan, because DuckDB cannot bind the statement until then.
     # Purposes: a template stores the groups.
     Pass(list_groups_beside_windows, _EXCEPT_STEP),

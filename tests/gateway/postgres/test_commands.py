@@ -73,15 +73,16 @@ def test_unsupported_and_malformed_commands_are_rejected(text, state):
     assert raised.value.state == state
 
 
-def test_startup_settings_are_what_reset_returns_to():
-    state = SessionState("al")
+@pytest.mark.parametrize(("dialect", "zone"), [("postgresql", "Asia/Tokyo"), ("duckdb", "UTC")])
+def test_startup_settings_are_what_reset_returns_to(dialect, zone):
+    state = SessionState("al", dialect=dialect)
     startup = {"user": "al", "client_encoding": "'utf-8'", "TimeZone": "Asia/Tokyo"}
-    [notice] = state.apply_startup({**startup, "options": r"-c statement_timeout=2s --application-name=a\ b"})
-    assert "Asia/Tokyo" in notice
+    notices = state.apply_startup({**startup, "options": r"-c statement_timeout=2s --application-name=a\ b"})
+    assert ["Asia/Tokyo" in notice for notice in notices] == ([True] if zone == "UTC" else [])
     state.set_value("statement_timeout", "0")
     assert state.timeout_s is None
     state.reset_values()
-    assert (state.timeout_s, state.settings["application_name"], state.settings["TimeZone"]) == (2, "a b", "UTC")
+    assert (state.timeout_s, state.settings["application_name"], state.settings["TimeZone"]) == (2, "a b", zone)
 
 
 def test_an_unknown_startup_option_is_rejected():

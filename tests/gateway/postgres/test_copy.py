@@ -102,7 +102,7 @@ async def test_a_copy_has_the_zone_of_its_session_and_can_be_interrupted(tmp_pat
                     await messages.read()
 
         await fill(server)
-        await connection.execute("SET postgres_dialect = postgresql; SET TIME ZONE 'America/St_Johns'")
+        await connection.execute("SET TIME ZONE 'America/St_Johns'")
         assert (await read_error(read(connection.cancel_safe))).sqlstate == "57014"
         assert "eras" in str(await read_error(read(lambda: server.node.node.erasures.erase("t", b"k"))))
         failing = "(SELECT 1 / (300000 - range) FROM range(400000) WHERE range % 100 = 0) TO STDOUT"

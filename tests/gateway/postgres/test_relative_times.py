@@ -17,7 +17,7 @@ from tests.query.sql.pushdown.test_time_pruning import parse_expression, parse_t
 from tests.support.postgres_listener import postgres_listener
 from tests.support.view_node import START_MS, ViewNode
 
-POSTGRESQL = "-c postgres_dialect=postgresql -c TimeZone=Asia/Tokyo"
+POSTGRESQL = "-c TimeZone=Asia/Tokyo"
 DAY_MS = 86_400_000
 
 
@@ -148,4 +148,4 @@ async def test_views_and_the_dialect_duckdb_reject_them(tmp_path):
         await connection.execute("CREATE MATERIALIZED VIEW w AS SELECT _ts, statement_timestamp() AS at FROM e")
         for bound in ("'today'", "now() - interval 'P1D'"):
             with pytest.raises(psycopg.Error, match="Conversion Error"):
-                await served.rows(f"SELECT count(*) FROM e WHERE _ts >= {bound}")
+                await served.rows(f"SELECT count(*) FROM e WHERE _ts >= {bound}", options="-c postgres_dialect=duckdb")

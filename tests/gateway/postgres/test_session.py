@@ -85,6 +85,9 @@ async def test_psycopg_runs_the_same_sql_as_the_other_listeners(tmp_path):
         notices = []
         connection.add_notice_handler(lambda notice: notices.append(notice.message_primary))
         await fill(server, "mistyped", word="long")
+        with pytest.raises(psycopg.DataError, match="word"):
+            await query("SELECT max(word) FROM mistyped")
+        await connection.execute("SET timesplit.strict = off")
         assert await query("SELECT max(word) FROM mistyped") == [(None,)]
         assert "word" in notices[0]
 
@@ -163,7 +166,7 @@ async def test_rows_have_the_described_columns_or_the_statement_fails(tmp_path):
         connection = await asyncpg.connect(server.uri(), statement_cache_size=0)
         named = await connection.prepare("FROM t", name="named")
         # asyncpg replaces the unnamed statement to look up the array type, and then does not describe it again.
-        text = "SELECT coalesce($1, 1), $2 * 2 WHERE 1 = ANY($3)"
+        text = "SELECT coalesce($1, 1), $2 * 2.0 WHERE 1 = ANY($3)"
         assert [*await connection.fetchrow(text, 5, 1.5, [1])] == [5, 3]
         await server.node.node.topic_admin.delete_topic("t")
         await fill(server, b="long")

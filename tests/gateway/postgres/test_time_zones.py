@@ -214,6 +214,15 @@ async def test_a_replacement_never_takes_another_dialect_or_zone_from_its_sessio
             await define(name, f"{text} WHERE n > 0", own)
         assert "CET" in await define("v", f"/* postgres_dialect=postgresql TimeZone=CET */ {text}", utc)
 
+        # A query that means the same in both dialects needs no choice, and leaves the view its own.
+        for name, own, other in (("x", None, utc), ("y", utc, None)):
+            await define(name, "SELECT _ts, n FROM e", own)
+            await define(name, "SELECT _ts, n FROM e WHERE n > 0", other)
+            stored = node.node.materialized.list_definitions()[name].text
+            assert (stored.endswith("n > 0"), "postgres_dialect" in stored) == (True, own is utc)
+            with pytest.raises(InvalidQueryError, match="postgres_dialect"):
+                await define(name, "SELECT _ts, n FROM e WHERE n / 2 > 0", other)
+
 
 @pytest.mark.system
 async def test_a_prepared_statement_follows_the_settings(tmp_path):
@@ -221,6 +230,7 @@ async def test_a_prepared_statement_follows_the_settings(tmp_path):
         await write_times(ViewNode(served.node.node, served.sql))
         notices = []
         connection.add_notice_handler(lambda one: notices.append(one.message_primary))
+        await connection.execute("SET postgres_dialect = duckdb; SET timesplit.strict = off")
         for command, zone, expected in (
             ("SET TIME ZONE 'asia/tokyo'", "UTC", b"00:10:00+00"),
             ("SET postgres_dialect = postgresql", "Asia/Tokyo", b"00:00:00+09"),

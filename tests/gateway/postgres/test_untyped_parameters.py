@@ -51,7 +51,6 @@ async def run(connection, text, *values):
 async def test_a_parameter_that_is_joined_to_a_key_is_text_if_the_result_is_cast_to_text(tmp_path):
     async with postgres_listener(tmp_path) as served:
         connection = await asyncpg.connect(served.uri())
-        await connection.execute("SET postgres_dialect = 'postgresql'")
         text = "SELECT (k || $1)::text, k || $2 FROM (SELECT 'id'::bytea AS k) AS e"
         assert [*await connection.fetchrow(text, ":x", b":y")] == ["id:x", b"id:y"]
         await connection.close()
@@ -164,8 +163,8 @@ async def test_a_statement_that_fails_at_once_does_not_keep_its_name(tmp_path):
             assert fact in await reader.readuntil(ready)
 
 
-async def test_a_rounded_parameter_fails_although_the_result_is_small(tmp_path):
-    async with postgres_listener(tmp_path) as postgres:
+async def test_a_rounded_parameter_fails_in_duckdb_although_the_result_is_small(tmp_path):
+    async with postgres_listener(tmp_path, settings=PostgresSettings(dialect="duckdb")) as postgres:
         connection = await asyncpg.connect(postgres.uri())
         try:
             for expression in ("id - (SELECT $1)", "id - abs($1)", "abs($1) - id", "abs($1) % qty"):

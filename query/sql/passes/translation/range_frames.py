@@ -43,8 +43,9 @@ _KEY_TYPE_MARK: Final = "timestamp_key_type"
 _INNER_CLAUSES: Final = ("from_table", "where_clause", "group_expressions", "group_sets", "having", "sample")
 _UNSPLIT_CAUSE: Final = "a RANGE frame of days or months may have other rows than in PostgreSQL"
 _UNSPLIT_MESSAGE: Final = (
-    "Near a change of clocks or the end of a month, this RANGE frame may have other rows than in PostgreSQL. Compute"
-    " the window function in a subquery of its own, and name its columns instead of using a star or COLUMNS."
+    "Near a change of clocks or the end of a month, this RANGE frame may have other rows than in PostgreSQL. Name the"
+    " columns instead of using COLUMNS or a star in an expression. If the window function is compared with a subquery,"
+    " compute it in a subquery of its own."
 )
 _VIEW_MESSAGE: Final = (
     "A materialized view in the dialect postgresql cannot have a RANGE frame of months, or of days in a time zone with"

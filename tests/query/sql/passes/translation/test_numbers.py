@@ -45,7 +45,7 @@ async def test_a_division_truncates_only_certain_integers_and_warns_of_other_who
             (POSTGRESQL, "extra::bigint / 2", 3, []),
             (POSTGRESQL, "extra::numeric / 2", 3.5, []),
             (POSTGRESQL, "count(extra) / 2", 0, []),
-            (DUCKDB, "n / 2", 3.5, [False]),
+            (DUCKDB, "n / 2", 3.5, []),
             (DUCKDB, "n // 2 + x / 2 + extract(second FROM _ts) + extract(hour FROM _ts) / 2", 4.25, []),
             (None, "n / 2", 3.5, []),
         ):
