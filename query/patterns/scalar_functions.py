@@ -36,7 +36,7 @@ _BOOLEAN, _TIMESTAMP = AttributeType.BOOLEAN, AttributeType.TIMESTAMP
 
 class _Parameter(NamedTuple):
     label: str
-    kinds: Container[AttributeType]
+    kinds: Container[ExpressionType]
 
 
 _NUMBER: Final = _Parameter("a number", {_LONG, _DOUBLE})
@@ -80,7 +80,7 @@ _SIGNATURES: Final[Mapping[str, _Signature]] = {
     "contains": _Signature(operator.contains, _BOOLEAN, [_TEXT, _TEXT]),
     "json_array_length": _Signature(scalar_values.count_elements, _LONG, [_TEXT]),
 }
-_TO_WHOLE: Final[Mapping[str, Callable[[Exact], int]]] = {"floor": math.floor, "ceil": math.ceil, "trunc": math.trunc}
+_TO_WHOLE: Final[Mapping[str, Callable[[Exact], int]]] = {"floor": math.floor, "ceil": math.ceil, "trunc": int}
 _ROUNDED_DIGITS_MIN: Final = -100
 SCALAR_FUNCTIONS: Final = (*_SIGNATURES, "coalesce", "concat", "greatest", "least", "nullif")
 FUNCTION_SYNONYMS: Final = {
@@ -144,7 +144,7 @@ def make_cast(tree: ExpressionTree, target: str, *, is_try: bool = False) -> Exp
     if isinstance(tree.kind, DecimalType) and kind is _DOUBLE:
         return replace_decimal(tree)
     if isinstance(tree.kind, DecimalType) and kind is _STRING:
-        convert = partial(format_decimal, scale=tree.kind.scale)
+        return FunctionCall("cast", [tree], kind, partial(format_decimal, scale=tree.kind.scale))
     if tree.kind in TIMESTAMPS or (kind is _TIMESTAMP and tree.kind not in {_STRING, None}):
         raise InvalidQueryError(
             f"Cannot convert {describe_operand(tree)}, which is {describe_type(tree.kind)}, to {target} inside a"
@@ -179,7 +179,9 @@ def reject_zero_divisor(tree: ExpressionTree) -> ExpressionTree:
     return FunctionCall(name, tree.operands, tree.kind, compute, may_fail=not is_never_zero)
 
 
-def _divide_doubles(dividend: float, divisor: float) -> float:
+def _divide_doubles(dividend: Value, divisor: Value) -> float:
+    assert isinstance(dividend, int | float)
+    assert isinstance(divisor, int | float)
     return float(dividend) / float(divisor)
 
 

@@ -322,7 +322,7 @@ def parse_time_constant(text: str) -> Constant:
 
 def align_times(trees: Sequence[ExpressionTree]) -> list[ExpressionTree]:
     """Convert the timestamps among the expressions to the finest of their units."""
-    kinds = [kind for one in trees if (kind := one.kind) is not None and kind in TIMESTAMPS]
+    kinds = [kind for one in trees if isinstance(kind := one.kind, AttributeType) and kind in TIMESTAMPS]
     finest = max(kinds, key=lambda kind: kind.cells_per_ms, default=AttributeType.TIMESTAMP)
     return [_to_unit(one, finest, finest) if one.kind in TIMESTAMPS else one for one in trees]
 

@@ -11,6 +11,8 @@ from timesplit import Record
 
 from .user import T0
 
+pytestmark = pytest.mark.clients
+
 DAY_MS = 86_400_000
 
 

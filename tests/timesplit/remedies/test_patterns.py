@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.polling import wait_until
 
+pytestmark = pytest.mark.clients
+
 CENTS = [100, 110, 50, 200, 220, 221, 0, 7, None]
 
 
