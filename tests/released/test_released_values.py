@@ -7,7 +7,7 @@ import pytest
 from tests.support.remote_processes import call
 from tests.support.server_process import NodeProcess
 
-from .clients import execute, insert, query
+from .clients import insert, query
 from .contents import seal
 from .samples import ReleasedCode
 
@@ -41,8 +41,9 @@ def test_runs_the_log_and_compacted_topics_of_release_0_5_gain_the_converted_val
     try:
         node.start()
         for name in topics:
-            assert query(node, TOTALS.format(name)) == [("17", 500, 60)]
-            assert execute(node, TOTALS.format(name))["warnings"] == []
+            # Markers are no faults, so even a strict query succeeds.
+            found = call(node, "POST", "/sql?format=json&strict=true", {"q": TOTALS.format(name)})
+            assert found["rows"] == [{"customer": "17", "price": 500, "qty": 60}]
         (split,) = [one for one in call(node, "GET", "/topics/sealed/splits")["splits"] if one["state"] == "historic"]
         assert split["has_field_ids"]
         assert node.stop() == 0

@@ -1,5 +1,7 @@
 """A proposal has the fields of the user's data."""
 
+import json
+
 import pytest
 
 from store.inspection.located_records import SampledRecord
@@ -47,3 +49,22 @@ def test_a_whole_number_that_a_double_would_round_is_proposed_as_text(number, ki
     assert attribute.declaration.split()[0] == kind
     column = sample.decode(Schema.of({"n": attribute.declaration})).columns["n"]
     assert to_arrow_array(column)[0].as_py() == (str(number) if kind == "string" else number)
+
+
+@pytest.mark.parametrize(
+    ("values", "declaration"),
+    [
+        ([1, "N/A", "", "-"], "long"),
+        (["1.5", "n/a", "null"], "double"),
+        ([True, ""], "boolean"),
+        (["2026-01-05T09:30:00Z", "", ""], "timestamp"),
+        (["NA", "US"], "string"),
+        (["", "N/A"], "string"),
+        ([17, "a"], "string"),
+    ],
+)
+def test_markers_are_nulls_for_the_choice_of_a_type_and_of_the_time_field(values, declaration):
+    records = [SampledRecord(0, make_record(json.dumps({"created": one}).encode())) for one in values]
+    proposal = propose("t", None, Sample(records))
+    assert [one.declaration for one in proposal.attributes] == [declaration]
+    assert (proposal.time, proposal.text_numbers) == (None, ())

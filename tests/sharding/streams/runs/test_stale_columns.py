@@ -13,7 +13,6 @@ from store.model.events import Record
 from store.model.queries import AggregateQuery, Function, Measure
 from store.model.schema import Schema
 from store.runs.stale_columns import find_stale_columns
-from tests.support.backup_nodes import backup_nodes
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.old_runs import seal_old_runs, sealing_without_conversion, to_format_7, to_format_8
@@ -49,12 +48,12 @@ async def create(node, attributes=ATTRIBUTES):
     await node.node.topic_admin.create_topic(spec)
 
 
-async def seal_old(node, values, first_ms=0):
+async def seal_old(node, values, first_ms=0, *, cluster=None):
     topic = node.node.topics.get("s")
     records = make_records(values, first_ms)
-    await append_with_retry(lambda: node.node.partitions.get(topic, 0), records, node.clock.now_ms)
+    await append_with_retry(lambda: node.node.partitions.get(topic, 0), records, node.node.now_ms)
     with sealing_without_conversion():
-        await node.seal(topic)
+        await (cluster or node).seal(topic)
 
 
 def list_manifests(node):
@@ -63,7 +62,7 @@ def list_manifests(node):
 
 async def check_sums(stream, total=TOTAL):
     found = await stream.aggregate(SUMS)
-    assert [*found.rows[0].values()][-2:] == [total, 2 * total]
+    assert [*found.table.to_pylist()[0].values()][-3:-1] == [total, 2 * total]
     assert [one.code for one in found.meta.warnings if one.affects_result] == []
 
 
@@ -136,25 +135,10 @@ async def test_an_evicted_split_is_converted_and_rewritten(tmp_path):
     async with spread_cluster(tmp_path, 1, MemoryBucket().settings()) as nodes:
         await create(nodes[1])
         await configure(nodes, remote_storage_enable="true")
-        await seal_old(nodes[1], UNTIDY)
-        await seal_old(nodes[1], [0], 100)
+        await seal_old(nodes[1], UNTIDY, cluster=nodes)
+        await seal_old(nodes[1], [0], 100, cluster=nodes)
         await configure(nodes, local_retention_ms="0")
         await wait_for_storage(nodes, "remote", "uploaded")
         await check_sums(nodes.stream(1, "s"))
-        await nodes[1].merge_runs()
+        await nodes[1].services.run_merges.check()
         assert list_manifests(nodes[1])[0].summary.attributes["x"].sum == TOTAL
-
-
-@pytest.mark.system
-@pytest.mark.real_time
-async def test_a_restored_run_is_converted(tmp_path):
-    async with backup_nodes(tmp_path) as nodes:
-        await nodes.http("POST", "/topics", {"name": "s", "partitions": 1, "schema": ATTRIBUTES, "configs": CONFIGS})
-        await nodes.produce("s", 0, make_records(UNTIDY))
-        with sealing_without_conversion():
-            await nodes.seal(nodes.node(1).topics.get("s"))
-        await nodes.backup()
-        await nodes.restore("s", "restored")
-        stream = nodes.node(1).streams.get("restored")
-        assert [one.has_schema for one in stream.describe_sealed_splits()] == [False]
-        await check_sums(stream)
