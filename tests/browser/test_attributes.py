@@ -52,14 +52,14 @@ def test_values_that_are_not_json_objects_are_reported(open_page: Open) -> None:
 def test_a_mistyped_attribute_shows_its_warning_as_text(
     filled: NodeProcess, create_topic: CreateTopic, open_page: Open
 ) -> None:
-    create_topic("quoted", schema={"price": "double", "qty": "long", "note": "string"})
+    create_topic("quoted", schema={"price": "long", "qty": "long", "note": "string"})
     rows = [{"value": {"price": "12.5", "qty": "<b>1</b>"}, "timestamp": BEGIN_MS}]
     filled.post_json("/api/v1/topics/quoted/records", {"records": rows})
     page = open_page("#/stream?topic=quoted")
     expect(page.locator(".data-warnings summary")).to_have_text("Records lack 1 attribute")
     warnings = page.get_by_label("data warnings").first
     expect(warnings.locator("code").first).to_have_text(
-        "timesplit topics alter quoted --attribute 'price=double lenient'"
+        "timesplit topics alter quoted --attribute 'price=double'"
     )
     expect(warnings).to_contain_text("<b>1</b>")
 

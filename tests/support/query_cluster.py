@@ -122,7 +122,7 @@ class QueryCluster(TimeNodes):
 
 def _encode(value: dict) -> bytes:
     """Write a null of `x` as a string, so that queries have a warning about it."""
-    return json.dumps(value | {"x": "none"} if value["x"] is None else value).encode()
+    return json.dumps(value | {"x": "unknown"} if value["x"] is None else value).encode()
 
 
 async def collect(result) -> list[dict]:

@@ -14,7 +14,7 @@ from tests.support.suggested_commands import find_suggestions, to_form
 ONLINE = """
     topics propose metrics --apply
     topics describe metrics
-    topics alter metrics --attribute 'used=double lenient'
+    topics alter metrics --attribute 'used=double'
     topics alter metrics --indexes host
     topics alter metrics --config value.format=line
     topics alter metrics --config event.time.format=ns

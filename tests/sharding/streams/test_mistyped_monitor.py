@@ -190,7 +190,7 @@ async def test_an_evicted_split_is_counted_without_the_bucket_unless_the_range_c
         bucket.failing.clear()
         found = await query(nodes.stream(1, "s"), span := TimeRange(end_ms=1_600))
         check_model(nodes, span, found)
-        assert '"none"' in found[0].cause
+        assert '"unknown"' in found[0].cause
 
 
 @pytest.mark.system

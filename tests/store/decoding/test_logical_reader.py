@@ -25,7 +25,7 @@ def test_each_record_states_the_scale_of_its_decimal(has_kernel, monkeypatch):
     texts = ["0.99", "9.9", "-1.28", "12345678901234567890.12", "0.00"]
     values = [envelope(x=encode(text)) for encode in (decimal, variable_decimal) for text in texts]
     assert read("double from payload.x logical", values) == [*map(float, texts)] * 2
-    assert read("string from payload.x lenient logical", values) == texts * 2
+    assert read("string from payload.x logical", values) == texts * 2
     assert read("long from payload.x logical", [envelope(x=decimal(str(2**63 - 1))), values[0]]) == [
         2**63 - 1,
         MISTYPED,
@@ -33,7 +33,7 @@ def test_each_record_states_the_scale_of_its_decimal(has_kernel, monkeypatch):
 
 
 def test_base64_that_looks_like_a_number_is_not_read_as_one():
-    assert read("double from payload.x lenient logical", [envelope(x=(decimal("1.00")[0], "1234"))]) == [-26_588.24]
+    assert read("double from payload.x logical", [envelope(x=(decimal("1.00")[0], "1234"))]) == [-26_588.24]
 
 
 def test_declarations_without_logical_read_the_written_values():

@@ -597,13 +597,13 @@ def test_a_nested_file_gets_nested_attributes_times_and_keys(node: NodeProcess, 
     ]
 
 
-def test_nested_numbers_of_several_types_are_lenient_or_reported(
+def test_nested_numbers_of_several_types_are_converted_or_reported(
     node: NodeProcess, timesplit: Run, tmp_path: Path
 ) -> None:
-    rows = [{"ts": T0, "r": {"a": 1.5, "b": 1, "c": 1}}, {"ts": T0 + 1, "r": {"a": "2.5", "b": "n/a", "c": "n/a"}}]
+    rows = [{"ts": T0, "r": {"a": 1.5, "b": 1, "c": 1}}, {"ts": T0 + 1, "r": {"a": "2.5", "b": "many", "c": "many"}}]
     (path := tmp_path / "quoted.ndjson").write_text("\n".join(map(json.dumps, rows)))
     err = timesplit("load", "quoted-nested", path, "--create", "--mixed", "r.b", "--mixed", "r.typo").err
-    assert "r.a: double lenient" in err
+    assert "r.a: double" in err
     assert "add --mixed r.c" in err
     assert "--mixed r.typo has no effect" in err
     assert "--mixed r.b" not in err

@@ -15,12 +15,12 @@ from timesplit.errors import DataWarning
     [
         ("timestamp(s) from a.b as at", "timestamp", "unit s"),
         ("timestamp(us)", "long", "unit us"),
-        ("timestamp(ns) lenient", "double = other + 1", "unit ns and `lenient`"),
+        ("timestamp(ns) logical", "double = other + 1", "unit ns and `logical`"),
         ("long lenient logical", "double lenient", "drops `logical`"),
         ("timestamp(s)", "timestamp(us)", None),
         ("timestamp(s) lenient", "as at", None),
         ("timestamp(s)", None, None),
-        ("long", "double", None),
+        ("long lenient", "double", None),
     ],
 )
 def test_a_dropped_part_is_reported_with_the_declaration_that_restores_it(old, new, fact):

@@ -37,13 +37,13 @@ def test_an_older_table_keeps_its_ids_and_gets_copies_only_if_the_runs_have_othe
 def test_a_table_follows_renames_and_new_definitions_without_copies(tmp_path):
     catalog, runs = open_catalog(str(tmp_path / "tables"), None), Runs(tmp_path)
     values = []
-    for changes, name in [({}, "qty"), ({"qty": "as size"}, "size"), ({"qty": "long lenient"}, "qty"), ({}, "qty")]:
+    for changes, name in [({}, "qty"), ({"qty": "as size"}, "size"), ({"qty": "long logical"}, "qty"), ({}, "qty")]:
         run = runs.add(alter_schema(SCHEMA, changes))
-        values.append((changes.get("qty") == "long lenient", pq.read_table(run)[name].drop_null().to_pylist()))
+        values.append((changes.get("qty") == "long logical", pq.read_table(run)[name].drop_null().to_pylist()))
         runs.export(catalog)
         found = catalog.load_table(NAME).scan(row_filter=f"{name} is not null").to_arrow()
         assert (run.stat().st_nlink, {"qty", "size"} & {*found.column_names}) == (2, {name})
-        expected = [one for is_lenient, stored in values if is_lenient == values[-1][0] for one in stored]
+        expected = [one for is_logical, stored in values if is_logical == values[-1][0] for one in stored]
         assert sorted(found[name].to_pylist()) == sorted(expected)
 
 
