@@ -238,7 +238,7 @@ async def test_a_changed_producer_fails_a_result_by_default_after_its_first_rows
         assert 1 < len(rows) <= 1 + LEADING_ROWS
         assert json.loads(error.removeprefix(b"ERROR: "))["code"] == "unreadable_value"
         with pytest.raises(UnreliableResultError, match="strict=False"):
-            await asyncio.to_thread(timesplit.connect(address).sql, QUERY)
+            await asyncio.to_thread(lambda: timesplit.connect(address).sql(QUERY))
 
 
 def check_database(database):
