@@ -11,6 +11,7 @@ from sharding.errors import InvalidConfigError, SchemaUnavailableError
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.streams import schema_lookup
 from sharding.streams.missing_schemas import MissingSchemas
+from store.decoding.attributes import DECODER_VERSION
 from store.decoding.registry_framing import MISSING_SCHEMAS_MAX
 from store.decoding.schema_cache import SchemaKind, SchemaText
 from store.jobs import seal_job as merge_job
@@ -228,9 +229,9 @@ async def test_a_final_query_of_a_stream_that_became_compacted_waits_for_its_sch
         assert await first_total(trades) == (3, [])
 
 
-@pytest.mark.parametrize(("syntax", "rewrite_count"), [("proto3", 0), ("editions", 1)])
+@pytest.mark.parametrize(("syntax", "rewrite_count", "reader"), [("proto3", 0, 1), ("editions", 1, DECODER_VERSION)])
 async def test_runs_of_reader_1_are_rewritten_once_and_only_for_protobuf_editions(
-    tmp_path, monkeypatch, syntax, rewrite_count
+    tmp_path, monkeypatch, syntax, rewrite_count, reader
 ):
     monkeypatch.setattr(merge_job, "DECODER_VERSION", 1)
     async with open_trades(tmp_path, FakeRegistry()) as trades:
@@ -246,7 +247,7 @@ async def test_runs_of_reader_1_are_rewritten_once_and_only_for_protobuf_edition
             node.services.schemas.registered.add(schema_id, SchemaKind.PROTOBUF, text)
             await node.merge_runs()
             (after,) = history.published
-            assert (after.version - before.version, after.reader) == (rewrite_count, 1 + rewrite_count)
+            assert (after.version - before.version, after.reader) == (rewrite_count, reader)
 
 
 async def test_a_follower_of_final_windows_resumes_without_another_tick(tmp_path):
