@@ -1,4 +1,4 @@
-"""node-postgres, pgjdbc, pgbouncer, ADBC, Polars, DuckDB and psql work in the dialect `postgresql`."""
+"""node-postgres, pgjdbc, pgbouncer, ADBC, Polars, DuckDB and psql work with the PostgreSQL listener."""
 
 import json
 import os

@@ -3,6 +3,7 @@
 from datetime import UTC
 from decimal import Decimal
 
+import psycopg
 import pytest
 
 from store.errors import InvalidQueryError
@@ -111,6 +112,9 @@ async def test_postgres_parameters_and_new_materialized_views_keep_fractions(tmp
     async with postgres_listener(tmp_path) as served, await served.connect() as connection:
         await Topics(served.node, served.sql).produce("t", VALUES, schema=SCHEMA)
         text = "SELECT sum(qty) * %s FROM t WHERE qty > %s AND NOT qty = ANY('{6.5}')"
+        with pytest.raises(psycopg.errors.InvalidTextRepresentation, match="bigint"):
+            await connection.execute(text, ["0.25", "6.5"])
+        await connection.execute("SET postgres_dialect = duckdb")
         for is_prepared in (False, True):
             cursor = await connection.execute(text, ["0.25", "6.5"], prepare=is_prepared)
             assert await cursor.fetchall() == [(1.75,)]
