@@ -119,6 +119,7 @@ def parse_body_spec(  # noqa: PLR0913 - the request, its limits and the topic's 
     *,
     keeps_lines: bool = False,
     text_numbers: frozenset[str] = frozenset(),
+    guessed: frozenset[str] = frozenset(),
 ) -> BodySpec:
     """Determine how to read a request body. `bytes_max` limits its size after decompression.
 
@@ -145,6 +146,7 @@ def parse_body_spec(  # noqa: PLR0913 - the request, its limits and the topic's 
         types=required_types(schema),
         stored_types=list_stored_types(schema),
         text_numbers=text_numbers,
+        guessed=guessed,
         keeps_lines=keeps_lines,
         bytes_max=bytes_max,
         decoded_bytes_max=decoded_bytes_max,

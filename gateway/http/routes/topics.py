@@ -20,6 +20,7 @@ from sharding.api.topics import NewTopic, Topic
 from sharding.services.inserts import BatchOutcome, Duplicate, InsertResult, Inserts, Outcome, Stored, is_rejection
 from sharding.topics.batch_builder import NewRecord
 from sharding.topics.configs import reads_lines
+from sharding.topics.guessed_attributes import list_guessed
 from sharding.topics.text_numbers import extract_marks, parse_text_numbers
 from store.limits.traceback_cleanup import release_locals_on_error
 from store.model.schema import Schema
@@ -262,6 +263,7 @@ class TopicEndpoints:
             *self._size_limits,
             keeps_lines=reads_lines(topic.configs),
             text_numbers=parse_text_numbers(topic.configs),
+            guessed=frozenset(list_guessed(topic.configs)),
         )
         file_warnings: list[str] = []
         async with self._admission.read_body(request) as body:

@@ -48,6 +48,9 @@ export class AttributePicker {
           const settings = {};
           if (proposal.value_format) settings["value.format"] = proposal.value_format;
           if (proposal.lists_latest) settings["sql.latest.listed"] = "true";
+          // A long that the user has left as proposed widens with its first fraction.
+          const guessed = shown.filter(([name, type]) => type.startsWith("long") && schema.get(name) === type).map(([name]) => name);
+          if (guessed.length) settings["schema.guessed"] = JSON.stringify(guessed);
           const { configs } = await callApi(path, { method: "PATCH", body: { schema: requested, configs: settings } });
           const marked = proposal.text_numbers.filter((name) => schema.get(name).startsWith("string"));
           if (marked.length) await callApi(path, { method: "PATCH", body: { configs: { [TEXT_NUMBERS]: JSON.stringify([...JSON.parse(configs[TEXT_NUMBERS] ?? "[]"), ...marked]) } } });

@@ -169,6 +169,9 @@ function createLoader() {
       const topicSpec = into ? null : form.toRequest({ schema: buildSchema(), aggregates: [...choices.aggregates].filter((one) => buildSchema()[one]) });
       const marked = preview.text_numbers.filter((one) => buildSchema()[one]?.startsWith("string"));
       if (topicSpec && marked.length) topicSpec.configs["schema.text.numbers"] ??= JSON.stringify(marked);
+      // A long that the user has left as proposed widens with its first fraction.
+      const guessed = Object.keys(buildSchema()).filter((one) => !(one in choices.types) && preview.schema[one].startsWith("long"));
+      if (topicSpec && guessed.length) topicSpec.configs["schema.guessed"] ??= JSON.stringify(guessed);
       const exact = { ...buildParams(), ...detectedParams(), ...(into ? {} : { schema: JSON.stringify(buildSchema()), configs: JSON.stringify(topicSpec.configs ?? {}) }) };
       const { uploads, questions, warnings: fileWarnings } = await validateFile(source, preview, exact, { signal: current.signal, onProgress: (fraction) => progress(`validating ${file.name}; nothing is stored yet`, fraction) });
       if (questions.length) {
