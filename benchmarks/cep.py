@@ -99,7 +99,8 @@ def measure_pipeline(input_ticks: Sequence[MarketTick], decoding: str) -> float:
     pipeline = Pipeline([0], [node], complete_ms=[NEVER_MS], emitted_ms=NEVER_MS)
     usage = find_usage([node], 1)
     declared = select_declarations(Schema.of(get_schema(decoding)), None if usage.whole_streams else usage.get_names(0))
-    pin = Pin("", pack_declarations(declared), is_strict=decoding.startswith("strict"), is_corrected=True)
+    is_strict = decoding.startswith("strict")
+    pin = Pin("", pack_declarations(declared), is_strict=is_strict, is_corrected=True, converts_values=True)
     decoder = InputDecoder(pin, usage, 0)
     responses = [
         [

@@ -21,6 +21,7 @@ from .attribute_usage import AttributeUsage
 from .column_types import get_operand_types
 from .columns import Columns
 from .input_decoder import InputDecoder, to_rows
+from .pins import Pin
 
 SAMPLE_RECORDS: Final = 1_000
 DIAGNOSED_MAX: Final = 20
@@ -140,7 +141,7 @@ def find_warnings(
                 redacted = f"Sampled records of {sample.topic} have no usable value for {shown}. See the worker's log."
                 warnings[f"{one.problem} {one.attribute}"] = QuotingWarning(one.message, redacted)
     if schema is not None and not decoder.is_strict:
-        warnings |= _find_differences(sample, schema, names, is_corrected=decoder.is_corrected)
+        warnings |= _find_differences(sample, schema, names, decoder.pin)
     return warnings
 
 
@@ -163,11 +164,11 @@ def _find_unreadable(sample: InputSample) -> str | None:
 
 
 def _find_differences(
-    sample: InputSample, schema: Schema, names: Collection[str], *, is_corrected: bool
+    sample: InputSample, schema: Schema, names: Collection[str], pin: Pin | None
 ) -> dict[str, QuotingWarning]:
     """Warn of attributes whose values differ from a query's, other than text that the app's operators parse."""
     warnings: dict[str, QuotingWarning] = {}
-    types = get_operand_types(schema if is_corrected else None, is_strict=False)
+    types = get_operand_types(schema if pin is not None and pin.is_corrected else None, pin)
     for own, row in zip(sample.attributes, sample.decode_as_server(names, schema), strict=True):
         for name, value in row.items():
             if value is None or (found := own.get(name)) == value or name in warnings:

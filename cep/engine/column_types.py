@@ -8,7 +8,7 @@ In an app that is not strict, a nested or computed attribute can be read by name
 the event through. Its type is then followed by `@`, and by the path at which such rows have the value, if they do.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -19,12 +19,14 @@ from store.model.schema import Schema
 
 from ..model.aggregates import Aggregate, Kind
 from ..model.expressions import Expression
+from ..model.readings import CONVERTED, LENIENT, LOGICAL
 from ..model.time_units import SECONDS, get_unit, is_number, make_double_type, strip_unit
 from ..operators.join_rows import JoinKeys
+from .pins import Pin
 
 ColumnTypes = Mapping[str, str]
 
-ANY_SCALAR: Final = "string lenient"
+ANY_SCALAR: Final = f"string{LENIENT}"
 """The type of a grouping attribute that the source does not declare. It reads numbers and booleans as text."""
 _FILLED: Final = "@"
 _NUMBERS: Final = frozenset(("long", "double"))
@@ -62,18 +64,24 @@ def get_source_types(schema: Schema | None, *, is_strict: bool) -> ColumnTypes:
     return types
 
 
-def get_operand_types(schema: Schema | None, *, is_strict: bool) -> ColumnTypes:
+def get_operand_types(schema: Schema | None, pin: Pin | None) -> ColumnTypes:
     """Return the types by which operators convert values. Unless the app is strict, they show how to parse members."""
     types = dict(get_source_types(schema, is_strict=True))
-    if is_strict or schema is None:
+    pin = pin or Pin()
+    if pin.is_strict or schema is None:
         return types
     for name in schema.attributes:
         if name in schema.computed or (field := schema.field(name)).path != FieldPath((name,)):
             continue
-        if field.kind is AttributeType.TIMESTAMP:
-            types[name] = SECONDS if field.unit is TimeUnit.s else types[name]
-        else:
-            types[name] += " lenient" * field.is_lenient + " logical" * (field.is_logical and is_number(types[name]))
+        is_time = field.kind is AttributeType.TIMESTAMP
+        if is_time and field.unit is TimeUnit.s:
+            types[name] = SECONDS
+        if pin.converts_values and field.kind is not AttributeType.JSON:
+            types[name] += CONVERTED
+        elif name in schema.with_lenient_word and not is_time:
+            types[name] += LENIENT
+        if field.is_logical and is_number(types[name]):
+            types[name] += LOGICAL
     return types
 
 
@@ -82,7 +90,7 @@ def to_declarations(types: ColumnTypes) -> dict[str, str]:
     declared: dict[str, str] = {}
     for name, text in types.items():
         kind, is_filled, path = text.partition(_FILLED)
-        kind = strip_unit(kind)
+        kind = strip_unit(kind).removesuffix(LENIENT)
         if not is_filled or path:
             declared[name] = replace(Declaration.parse(name, kind), path=FieldPath.parse(path)).text if path else kind
     return declared
@@ -96,9 +104,18 @@ def combine_types(alternatives: Iterable[ColumnTypes]) -> ColumnTypes:
             found.setdefault(name, set()).add(kind)
     combined = {name: min(kinds) for name, kinds in found.items() if len(kinds) == 1}
     for name, kinds in found.items():
-        if len(kinds) > 1 and _NUMBERS.issuperset(strip_unit(one).removesuffix(" lenient") for one in kinds):
-            combined[name] = "double lenient" if any(one.endswith(" lenient") for one in kinds) else "double"
+        if len(kinds) > 1:
+            combined |= _combine_different(name, kinds)
     return {name: combined[name] for name in found if name in combined}
+
+
+def _combine_different(name: str, kinds: Collection[str]) -> dict[str, str]:
+    """Return a column's type if its different types are numbers, or differ only in that some must be converted."""
+    reading = next((word for word in (CONVERTED, LENIENT) if any(kind.endswith(word) for kind in kinds)), "")
+    plain = {kind.removesuffix(reading) for kind in kinds}
+    if reading == CONVERTED and len(plain) == 1:
+        return {name: plain.pop() + reading}
+    return {name: f"double{reading}"} if _NUMBERS.issuperset(map(strip_unit, plain)) else {}
 
 
 def keep_types(added: Mapping[str, str] | None = None) -> TypeRule:

@@ -1,4 +1,4 @@
-"""Decodes the records of one input topic as its pin prescribes, with the store's `AttributeDecoder`.
+"""Decodes the records of one input topic as its pin prescribes, with `PinnedDecoder` for the declared attributes.
 
 | record, app | members of the event | declared attributes |
 |---|---|---|
@@ -19,7 +19,7 @@ from typing import Final, cast
 
 import numpy as np
 
-from store.decoding.attributes import AttributeDecoder, DecodedAttributes
+from store.decoding.attributes import AttributeDecoder
 from store.decoding.documents import find_record_frame, read_binary_documents, read_document
 from store.decoding.record_parts import EncodedRecords
 from store.decoding.registry_framing import SCHEMA_ID_HEADERS, find_json_lookalikes, take_spans
@@ -35,6 +35,7 @@ from ..model.filled_attributes import FilledAttributes, with_fills
 from ..operators.table_keys import DecodedKey
 from .attribute_usage import AttributeUsage
 from .columns import Columns, decode_attributes
+from .pinned_decoder import PinnedColumns, PinnedDecoder
 from .pins import Pin, list_fillable
 
 _KEY_SCHEMA: Final = Schema.of({"key": "string from _key"})
@@ -63,14 +64,14 @@ class InputDecoder:
         self._is_whole = is_whole
         self.is_used = is_whole or bool(names)
         self._needs_members = is_whole or schema is None or not self.is_strict or not names <= schema.attributes.keys()
-        self._declared = None if schema is None else AttributeDecoder(schema, self.registered)
+        self._declared = None if pin is None or schema is None else PinnedDecoder(pin, schema, self.registered)
         self._fillable_names = (
             []
             if schema is None
             else [one for one in list_fillable(schema) if one in names or (is_whole and usage.has_functions)]
         )
         fillable = None if schema is None else schema.only(self._fillable_names)
-        self._fillable = None if fillable is None else AttributeDecoder(fillable, self.registered)
+        self._fillable = None if pin is None or fillable is None else PinnedDecoder(pin, fillable, self.registered)
         self._key_decoder = None
         if self.is_corrected and self._has_registry and stream in usage.key_streams:
             key_schema = _KEY_SCHEMA.with_header_ids(is_read=self._reads_header_ids)
@@ -97,18 +98,16 @@ class InputDecoder:
         is_typed = self.is_strict or bool(binary_rows)
         decoded = None
         if (decoder := self._declared if is_typed else self._fillable) is not None:
-            decoder.missing_schemas.clear()
-            decoded = decoder.decode_records(records.value_spans, records.key_spans, records.header_spans)
-            decoder.release_dictionaries()
+            decoded = decoder.decode(records)
             if members is None or self._reads_keys:
-                missing |= decoder.missing_schemas
+                missing |= decoded.missing_schemas
         if missing := self._select_fetchable(missing):
             return missing
         if decoded is None:
             records.attributes = cast("list[Attributes]", members)
         else:
             self._count_mistyped(decoded, binary_rows)
-            records.attributes = self._combine(members, decoded.columns, binary_rows)
+            records.attributes = self._combine(members, decoded, binary_rows)
         return set()
 
     def _decode_keys(self, decoder: AttributeDecoder, records: Columns) -> set[SchemaId]:
@@ -175,21 +174,22 @@ class InputDecoder:
         ids = {one for one in ids - self.foreign_ids if self.pin.has_registry or is_built_in_form(one)}
         return {one for one in ids if one not in self.registered.kinds and one not in self.pin.denied_ids}
 
-    def _count_mistyped(self, decoded: DecodedAttributes, binary_rows: list[int]) -> None:
-        for name, is_mistyped in decoded.is_mistyped.items():
+    def _count_mistyped(self, decoded: PinnedColumns, binary_rows: list[int]) -> None:
+        for name, is_mistyped in decoded.is_dropped.items():
             is_applied = self.is_strict or name in self._fillable_names
             if count := int(np.count_nonzero(is_mistyped if is_applied else is_mistyped[binary_rows])):
                 self.mistyped_counts[name] = count
 
     def _combine(
-        self, parsed: list[Attributes] | None, columns: Mapping[str, Column], binary_rows: Sequence[int]
+        self, parsed: list[Attributes] | None, decoded: PinnedColumns, binary_rows: Sequence[int]
     ) -> list[Attributes]:
         """Combine the records' members, which are modified, with their declared attributes."""
+        columns = decoded.columns
         if parsed is None:
             return to_rows(columns)
         members = cast("list[dict[str, Value]]", parsed)
         empty_rows = [] if all(members) else [row for row, one in enumerate(members) if not one]
-        verbatim = () if binary_rows or empty_rows else self._verbatim_names
+        verbatim = () if binary_rows or empty_rows else self._verbatim_names - decoded.changed_names
         values = {
             name: _to_values(column)
             for name, column in columns.items()
@@ -217,7 +217,7 @@ class InputDecoder:
 
 
 def _find_verbatim(schema: Schema) -> set[str]:
-    """Return the columns whose values, unless they are null, are exactly the members of a JSON record."""
+    """Return the columns whose values, unless null or converted, are exactly the members of a JSON record."""
     kinds = AttributeType.STRING, AttributeType.BOOLEAN
     return {
         one for one in schema.attributes if any(schema.field(one) == Field(kind, FieldPath((one,))) for kind in kinds)

@@ -5,12 +5,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
 
+from store.decoding.markers import is_marker
+
 from ..model.aggregates import Aggregate, Kind
 from ..model.conversions import Converter, find_parser
-from ..model.events import Attributes
+from ..model.events import Attributes, Value
 from ..model.expressions import Expression, col, format_expression
 from ..model.patterns import Pattern, Step
-from ..model.time_units import SECONDS, get_unit, guess_unit, is_number
+from ..model.readings import strip_reading
+from ..model.time_units import SECONDS, get_unit, guess_unit, is_number, is_seconds
 from ..operators import folds
 from ..operators.running_values import RunningValue
 from .app_warnings import NEW_VERSION, OUTDATED
@@ -95,7 +98,7 @@ class OperatorContext:
             return given  # `first`, `last` and `distinct` take values as they were written.
         kind = self._types.get(name)
         parse = find_parser(kind)
-        accepted = () if is_number(kind) or kind == SECONDS or get_unit(kind) else _OTHER_TYPES.get(given.kind, ())
+        accepted = () if is_number(kind) or is_seconds(kind) or get_unit(kind) else _OTHER_TYPES.get(given.kind, ())
         if not self.is_corrected:
             self.probes[f"{given.words} ignores values that are not numbers. {OUTDATED}"] = lambda event: (
                 isinstance(value := event.get(name), accepted) or (parse is not None and parse(value) is not value)
@@ -103,9 +106,9 @@ class OperatorContext:
             return given
         if str not in accepted:
             self.probes[
-                f"{name!r} has text values, which numeric aggregates ignore. If they are numbers in quotes, convert"
-                f" them in a function or declare the attribute as `double lenient`, and {NEW_VERSION}."
-            ] = lambda event: isinstance(event.get(name) if parse is None else parse(event.get(name)), str)
+                f"{name!r} has text values, which numeric aggregates ignore. If they are numbers in quotes, declare"
+                f" the attribute as `double`, and {NEW_VERSION}."
+            ] = partial(_has_ignored_text, name, parse)
         return replace(given, reads_all_types=bool(accepted), parse=parse)
 
     def adapt_running_value(self, given: RunningValue) -> RunningValue:
@@ -117,14 +120,22 @@ class OperatorContext:
         for name in names:
             kinds = {topic: own[name] for topic, own in self._topics.items() if name in own}
             if name not in types and len({*map(describe_unit, kinds.values())}) > 1:
+                found = " and ".join(f"a {strip_reading(kind)} in {topic}" for topic, kind in kinds.items())
                 self._warn(
-                    f"ROWS MAY BE WRONG: {name!r} is {' and '.join(f'a {kinds[one]} in {one}' for one in kinds)}, so"
-                    " its values cannot be compared. Separate the topics with only(), or declare the same type in them."
+                    f"ROWS MAY BE WRONG: {name!r} is {found}, so its values cannot be compared. Separate the topics"
+                    " with only(), or declare the same type in them."
                 )
 
 
 def describe_unit(kind: str | None) -> int | str | None:
-    return SECONDS if kind == SECONDS else get_unit(kind)
+    return SECONDS if is_seconds(kind) else get_unit(kind)
+
+
+def _has_ignored_text(name: str, parse: Callable[[Value], Value] | None, event: Attributes) -> bool:
+    value = event.get(name)
+    if not isinstance(value, str) or is_marker(value):
+        return False
+    return parse is None or not isinstance(parse(value), int | float)
 
 
 def _have_other_units(left: Expression, right: Expression, event: Attributes) -> bool:

@@ -10,11 +10,12 @@ from typing import Final
 
 from ..model.events import Batch
 from ..model.group_keys import to_values
+from ..model.readings import strip_reading
 from ..model.time_units import is_number
 from ..operators.operator import Operator
 from ..operators.table_join import TableJoin
 from .app_warnings import OUTDATED, AppWarnings, QuotingWarning
-from .column_types import ColumnTypes
+from .column_types import ANY_SCALAR, ColumnTypes
 from .graph import StreamNode, infer_column_types
 from .operator_context import OperatorContext, describe_unit
 
@@ -85,9 +86,11 @@ class Semantics:
         for names in zip(*node.written.reads, strict=False):
             kinds = [types.get(name) for types, name in zip(inputs, names, strict=True)]
             units, has_number = {*map(describe_unit, kinds)}, any(map(is_number, kinds))
-            is_text_and_number = "string" in kinds and (has_number or "boolean" in kinds)
+            plain = [strip_reading(kind) for kind in kinds if kind != ANY_SCALAR]
+            is_text_and_number = "string" in plain and (has_number or "boolean" in plain)
             if is_text_and_number or (len(units) > 1 and (None not in units or not has_number)):
-                left, right = (f"{name!r} ({kind or 'undeclared'})" for name, kind in zip(names, kinds, strict=True))
+                shown = [strip_reading(kind) or "undeclared" for kind in kinds]
+                left, right = (f"{name!r} ({kind})" for name, kind in zip(names, shown, strict=True))
                 self._warnings.add(
                     f"ROWS MAY BE WRONG: {node.written.code} joins {left} with {right} without converting them."
                     " Declare the same type for both."

@@ -4,14 +4,12 @@
 - Text beside a time, a number or a boolean is parsed as one. Text that cannot be parsed stays text.
 - A boolean beside a number is 0 or 1.
 
-Events keep their members as written. An operator that computes with a time or a lenient attribute parses it itself.
+Events keep their members as written. An operator that computes with one parses it itself (`readings`).
 """
 
 import operator
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial, reduce
-from math import isfinite
 from typing import Final, cast
 
 from store.decoding.connect_types import parse_decimal
@@ -19,7 +17,8 @@ from store.model.timestamps import parse_timestamp
 
 from .events import Attributes, Value
 from .expressions import CONSTANT, Expression, to_expression
-from .time_units import NANOSECONDS, SECONDS, get_unit, is_number
+from .readings import CONVERTED, LENIENT, LOGICAL, choose_reader, parse_number, strip_reading
+from .time_units import NANOSECONDS, get_unit, is_number, is_seconds
 
 _COMPARISONS: Final = frozenset(("==", "!=", "<", "<=", ">", ">="))
 _BINARY: Final[Mapping[str, Callable[[Expression, Expression | Value], Expression]]] = {
@@ -30,21 +29,30 @@ _BINARY: Final[Mapping[str, Callable[[Expression, Expression | Value], Expressio
 _OTHERS: Final[Mapping[str, Callable[..., Expression]]] = {
     "&": Expression.__and__, "|": Expression.__or__, "~": Expression.__invert__, "is_null": Expression.is_null,
 }  # fmt: skip
-_TEXT_TYPES: Final = frozenset(("string", "string lenient"))
+_TEXT_TYPES: Final = frozenset(("string", f"string{LENIENT}", f"string{CONVERTED}"))
 _BOOLEANS: Final = {"true": True, "t": True, "1": True, "false": False, "f": False, "0": False}
 SECONDS_END: Final = 10**10
 """A `timestamp(s)` of this magnitude or more is in milliseconds already, as it is in Avro and Protobuf records."""
 
 
 def find_parser(kind: str | None) -> Callable[[Value], Value] | None:
-    """Return the function that gives a written value this type, if one is needed. It returns other values unchanged."""
-    if kind == SECONDS:
+    """Return the function that gives a written value this type, if one is needed."""
+    if kind is None:
+        return None
+    parse_time = _find_time_parser(kind)
+    if CONVERTED in kind:
+        return choose_reader(kind, parse_time)
+    if parse_time is not None:
+        return parse_time
+    if is_number(kind) and " " in kind:
+        return partial(_parse_logical, LENIENT in kind) if kind.endswith(LOGICAL) else parse_number
+    return _to_boolean if kind == f"boolean{LENIENT}" else None
+
+
+def _find_time_parser(kind: str) -> Callable[[Value], Value] | None:
+    if is_seconds(kind):
         return _to_seconds
-    if kind is not None and kind.startswith("timestamp"):
-        return partial(_to_time, 1, (get_unit(kind) or 1) * 1_000)
-    if is_number(kind) and kind is not None and " " in kind:
-        return partial(_parse_logical, "lenient" in kind) if kind.endswith("logical") else _parse_number
-    return _to_boolean if kind == "boolean lenient" else None
+    return partial(_to_time, 1, (get_unit(kind) or 1) * 1_000) if kind.startswith("timestamp") else None
 
 
 class Converter:
@@ -61,8 +69,11 @@ class Converter:
     def convert(self, given: Expression) -> Expression:
         """Return an expression with the conversions, which is `given` itself if it needs none."""
         if given.name is not None and (parse := find_parser(self._types.get(given.name))) is not None:
-            return Expression(f"parse({given.text})", partial(_read_parsed, given.name, parse))
-        if given.sign == "is_null" and (name := given.parts[0].name) is not None:
+            kind = self._types[given.name]
+            read = _read_parsed if CONVERTED not in kind or is_number(kind) else _read_converted
+            return Expression(f"parse({given.text})", partial(read, given.name, parse))
+        name = given.parts[0].name if given.sign == "is_null" else None
+        if name is not None and CONVERTED not in self._types.get(name, ""):
             # SQL reads a list or an object as JSON text.
             return Expression(given.text, lambda event: event.get(name) is None)
         parts = [self.convert(one) for one in given.parts]
@@ -77,7 +88,7 @@ class Converter:
         if _are_same(parts, given.parts):
             return given
         result = _BINARY[given.sign](left, _to_operand(right))
-        units = {get_unit(one) or 1 for one in kinds if one == SECONDS or get_unit(one)}
+        units = {get_unit(one) or 1 for one in kinds if is_seconds(one) or get_unit(one)}
         return result / max(units) if given.sign in {"+", "-"} and len(units) > 1 else result
 
     def _convert_membership(
@@ -99,10 +110,10 @@ class Converter:
         has_text, is_equality = not _TEXT_TYPES.isdisjoint(kinds), sign in {"==", "!="}
         if sign == "+" and any(map(find_parser, kinds)) and (has_text or (None in kinds and any(map(get_unit, kinds)))):
             return ()  # The operands may be texts to concatenate.
-        if SECONDS in kinds and (has_text or any(map(get_unit, kinds))) and sign not in {"*", "/"}:
+        if any(map(is_seconds, kinds)) and (has_text or any(map(get_unit, kinds))) and sign not in {"*", "/"}:
             pairs = zip(parts, kinds, strict=True)
-            parts = [_apply(one, "ms", _to_milliseconds) if kind == SECONDS else one for one, kind in pairs]
-            kinds = ["timestamp" if kind == SECONDS else kind for kind in kinds]
+            parts = [_apply(one, "ms", _to_milliseconds) if is_seconds(kind) else one for one, kind in pairs]
+            kinds = ["timestamp" if is_seconds(kind) else kind for kind in kinds]
         units = [*map(get_unit, kinds)]
         if any(units) and sign != "*" and (sign != "/" or all(units)):
             if not (has_text or None in kinds or len({*units} - {None}) > 1):
@@ -120,10 +131,10 @@ class Converter:
             ]
         if None in kinds and (parse := find_parser(kinds[0] or kinds[1])) is not None:
             return [_apply(one, "parse", parse) for one in parts]  # The other operand may be written in the same way.
-        has_boolean = not {"boolean", "boolean lenient"}.isdisjoint(kinds)
+        has_boolean = "boolean" in map(strip_reading, kinds)
         if any(map(is_number, kinds)) and (has_text or (has_boolean and is_equality)):
             return [_apply(one, "number", _to_number) for one in parts]
-        if is_equality and _TEXT_TYPES.issubset(kinds):
+        if is_equality and f"string{LENIENT}" in kinds and {"string", f"string{CONVERTED}"}.intersection(kinds):
             return [_apply(one, "text", _to_text) for one in parts]
         return [_apply(one, "boolean", _to_boolean) for one in parts] if has_text and has_boolean else parts
 
@@ -132,6 +143,10 @@ def _read_parsed(name: str, parse: Callable[[Value], Value], event: Attributes) 
     if (value := event.get(name)).__class__ is int:
         return value
     return value if isinstance(value := parse(value), str | int | float) else None
+
+
+def _read_converted(name: str, parse: Callable[[Value], Value], event: Attributes) -> Value:
+    return parse(event.get(name))
 
 
 def _are_same(parts: Sequence[Expression], others: Sequence[Expression]) -> bool:
@@ -154,13 +169,13 @@ def _to_time(factor: int, per_second: int, value: Value) -> Value:
     if isinstance(value, str):
         if (time := parse_timestamp(value, per_second)) is not None:
             return time
-        value = _parse_number(value)
+        value = parse_number(value)
     return value * factor if factor != 1 and isinstance(value, int | float) else value
 
 
 def _to_seconds(value: Value) -> Value:
     if not isinstance(value, str) or (time_ms := parse_timestamp(value, 1_000)) is None:
-        return _parse_number(value)
+        return parse_number(value)
     return time_ms / 1_000 if time_ms % 1_000 else time_ms // 1_000
 
 
@@ -168,21 +183,12 @@ def _to_milliseconds(value: Value) -> Value:
     return round(value * 1_000) if isinstance(value, int | float) and abs(value) < SECONDS_END else value
 
 
-def _parse_number(value: Value) -> Value:
-    if not isinstance(value, str) or "_" in value:
-        return value
-    with suppress(ValueError):
-        number = int(value) if value.strip().lstrip("+-").isdigit() else float(value)
-        return number if isinstance(number, int) or isfinite(number) else value
-    return value
-
-
-def _parse_logical(is_lenient: bool, value: Value) -> Value:
-    return cast("Value", parse_decimal(_parse_number(value) if is_lenient else value, None))
+def _parse_logical(parses_text: bool, value: Value) -> Value:
+    return cast("Value", parse_decimal(parse_number(value) if parses_text else value, None))
 
 
 def _to_number(value: Value) -> Value:
-    return int(value) if isinstance(value, bool) else _parse_number(value)
+    return int(value) if isinstance(value, bool) else parse_number(value)
 
 
 def _to_text(value: Value) -> Value:

@@ -19,7 +19,8 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 from ..errors import FunctionError, PlanError
 from .events import Attributes, Event, Value
 from .lambda_names import LambdaSetting
-from .time_units import SECONDS, get_unit, is_number, make_double_type
+from .readings import CONVERTED
+from .time_units import get_unit, is_number, is_seconds, make_double_type
 from .validation import check_attribute, to_attribute_name
 
 Compute = Callable[[Attributes], Value]
@@ -398,14 +399,15 @@ def _infer_binary_type(sign: str, left: Expression, right: Expression, types: Ma
     if sign not in {"+", "-"}:
         return "double" if sign in {"*", "/"} else "boolean"
     kinds = {left.infer_type(types), right.infer_type(types)}
+    has_seconds = any(map(is_seconds, kinds))
     if units := {*map(get_unit, kinds)} - {None}:
-        return make_double_type(units.pop() if len(units) == 1 and SECONDS not in kinds else 1)
+        return make_double_type(units.pop() if len(units) == 1 and not has_seconds else 1)
     # `+` also concatenates strings. It gives null for a string and a number, so one known operand decides.
     return (
         "double"
-        if sign == "-" or SECONDS in kinds or any(map(is_number, kinds))
+        if sign == "-" or has_seconds or any(map(is_number, kinds))
         else "string"
-        if "string" in kinds
+        if "string" in kinds or f"string{CONVERTED}" in kinds
         else None
     )
 

@@ -19,6 +19,10 @@ def get_unit(kind: str | None) -> int | None:
     return int(unit) if unit else _TIMESTAMP_UNITS.get(base.partition(" ")[0])
 
 
+def is_seconds(kind: str | None) -> bool:
+    return (kind or "").startswith(SECONDS)
+
+
 def is_number(kind: str | None) -> bool:
     return (kind or "").partition(" ")[0] in {"long", "double"}
 

@@ -124,6 +124,7 @@ class InputDecoding:
                     reads_lines=source is not None and source.reads_lines,
                     is_corrected=True,
                     checks_keys=self._plan.key is not None,
+                    converts_values=True,
                 )
             )
         return pins
@@ -271,7 +272,7 @@ class InputDecoding:
         types: dict[str, ColumnTypes] = {}
         for topic, pin, source in zip(self._plan.topics, pins, self.sources, strict=True):
             known = source if pin is None else pin
-            types[topic] = get_operand_types(known and known.schema, is_strict=pin is not None and pin.is_strict)
+            types[topic] = get_operand_types(known and known.schema, pin)
         is_corrected = all(pin is not None and pin.is_corrected for pin in pins)
         return Semantics(types, self.warnings, is_corrected=is_corrected, updates_from_ms=updates_from_ms)
 
@@ -309,11 +310,14 @@ class InputDecoding:
                 f"The schema registry had no usable schema {schema_id} when the app first needed it, so the records of"
                 f" {topic!r} with this id have no attributes. If it is registered later, {NEW_VERSION}."
             )
+        advice = f"To see the cause, run: {topics_command('describe', topic)}" if decoder.mistyped_counts else ""
+        if advice and decoder.pin is not None and not decoder.pin.converts_values:
+            advice = f"To read numbers in quotes and fractions as queries do, {NEW_VERSION}. {advice}"
         for name in self._usage.get_names(stream) & decoder.mistyped_counts.keys():
             self._mistyped_counts[topic, name] += decoder.mistyped_counts[name]
             self.warnings.add(
                 f"Values of {name!r} in {topic} do not have the declared type and are read as null, so far"
-                f" {self._mistyped_counts[topic, name]:,}. To see the cause, run: {topics_command('describe', topic)}",
+                f" {self._mistyped_counts[topic, name]:,}. {advice}",
                 "mistyped",
                 (topic, name),
             )

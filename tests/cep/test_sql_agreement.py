@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.clients, pytest.mark.system]
 T0 = 1_767_600_000_000
 EVENT_COUNT = 60
 SCHEMA = {
-    "g": "string", "n": "long", "x": "double", "amount": "double lenient", "s": "string", "code": "string lenient",
+    "g": "string", "n": "long", "x": "double", "amount": "double", "s": "string", "code": "string",
     "flag": "boolean", "sec": "timestamp(s)", "ms": "timestamp", "us": "timestamp(us)", "ns": "timestamp(ns)",
     "tags": "json",
 }  # fmt: skip
@@ -69,7 +69,7 @@ def as_json(_, mistyped=False):
     def encode(row, rng):
         spelled = {name: format_time(row[name] * 10**6 // UNITS[name], 2) for name in row.keys() & {"ms", "us", "ns"}}
         spelled |= {"amount": str(row["amount"]) if "amount" in row else None, "x": 7, "code": "12", "tags": {"a": 1}}
-        spelled |= {"n": rng.choice([3.0, 2.5, 2**63, "7", True]), "s": 5, "flag": 1} if mistyped else {}
+        spelled |= {"n": rng.choice([3.0, 2**63, "7", "N/A", True]), "s": 5, "flag": 1} if mistyped else {}
         return json.dumps(row | {name: spelled[name] for name in sorted(spelled) if rng.random() < 0.3}).encode()
 
     return SCHEMA, encode
@@ -149,7 +149,7 @@ def as_connect(_):
 
     schema = {name: f"{text.split()[0]} from payload.{name}" for name, text in SCHEMA.items()}
     return schema | {name: f"{schema[name]} logical" for name in ("amount", "ms", "us")} | {
-        "code": "string from payload.code lenient"
+        "code": "string from payload.code"
     }, encode
 
 

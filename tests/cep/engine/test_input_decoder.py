@@ -49,10 +49,12 @@ def run(build: Build, events: list = TRADES, schema: dict = SCHEMA, strict: bool
     ("declaration", "value", "default", "strict"),
     [
         ("double", 5, 5, 5.0),
-        ("double lenient", "12.5", "12.5", 12.5),
+        ("double", "12.5", "12.5", 12.5),
         ("string", "a", "a", "a"),
-        ("string lenient", 7, 7, "7"),
+        ("string", 7, 7, "7"),
         ("long", 3.0, 3.0, 3),
+        ("long", 2.5, 2.5, 2.5),
+        ("long", "2.5", "2.5", 2.5),
         ("timestamp", "1970-01-01T00:00:01Z", "1970-01-01T00:00:01Z", 1_000),
         ("timestamp(s)", 2, 2, 2_000),
         ("timestamp(ns)", 1_700_000_000_123_456_789, 1_700_000_000_123_456_789, 1_700_000_000_123_456_789),
@@ -162,15 +164,15 @@ def test_a_tombstone_deletes_its_row_although_its_key_is_an_attribute(strict: bo
 @pytest.mark.parametrize(
     ("name", "schema", "fact", "fix"),
     [
-        ("amount", {"amount": "double"}, '"12.5"', "amount=double lenient"),
-        ("twice", {"amount": "double", "twice": "double = amount * 2"}, "'amount'", "amount=double lenient"),
+        ("amount", {"amount": "double"}, '"many"', "amount=string"),
+        ("twice", {"amount": "double", "twice": "double = amount * 2"}, "'amount'", None),
         ("device.id", {"g": "string"}, "nested", "device.id=string"),
         ("temp", {"g": "string"}, "device.temp", "temp=double from device.temp"),
         ("amont", {"amount": "string"}, "'amount'", None),
     ],
 )
 def test_a_strict_app_stops_with_the_cause_of_a_null_attribute(name: str, schema: dict, fact: str, fix: str) -> None:
-    events = [(ms, {"amount": "12.5", "device": {"id": "d", "temp": temp}}) for ms, temp in enumerate([20, 20.5])]
+    events = [(ms, {"amount": "many", "device": {"id": "d", "temp": temp}}) for ms, temp in enumerate([20, 20.5])]
     with pytest.raises(cep.PlanError) as stopped:
         run(lambda t: t.select(name), events, schema, strict=True)
     line = str(stopped.value).splitlines()[0]
@@ -184,9 +186,9 @@ def test_a_strict_app_stops_with_the_cause_of_a_null_attribute(name: str, schema
 @pytest.mark.parametrize(
     ("name", "declaration", "strict", "fact"),
     [
-        ("x", "timestamp(s) lenient", False, "do not pass strict=False"),
-        ("x", "double", False, "x=double lenient"),
-        ("x", "double", True, "x=double lenient"),
+        ("x", "timestamp(s)", False, "do not pass strict=False"),
+        ("x", "timestamp", False, "x=timestamp("),
+        ("x", "timestamp", True, "x=timestamp("),
     ],
 )
 def test_an_unusable_attribute_causes_a_warning_with_its_fix(
@@ -205,7 +207,7 @@ def test_only_the_log_quotes_input_values(declaration: str) -> None:
     decoding = InputDecoding(merge, (logged := []).append)
     decoding.update_sources([TopicSource("", {"x": declaration})])
     (decoder,) = decoding.make_decoders(decoding.make_pins())
-    decoding.decode_blocking(0, decoder, Columns.of(0, [Record(0, 0, b"1", b'{"x": "4711"}', ())]))
+    decoding.decode_blocking(0, decoder, Columns.of(0, [Record(0, 0, b"1", b'{"x": "no. 4711"}', ())]))
     decoding.check_samples(None)
     assert ["4711" in text for text in logged] == [True]
     assert ["4711" in text for text in decoding.warnings.texts] == [False]

@@ -18,7 +18,7 @@ from tests.support.registry_fixtures import avro, prefix, protobuf, serialized
 from tests.support.schema_registry import Registered, local_registry
 
 col = cep.col
-SCHEMA = {"g": "string", "amount": "double lenient", "n": "long", "due": "timestamp", "sent": "timestamp(us)"}
+SCHEMA = {"g": "string", "amount": "double", "n": "long", "due": "timestamp", "sent": "timestamp(us)"}
 ORDERS = [
     (0, {"g": "a", "amount": "9.25", "n": 1, "due": 2_000, "sent": 1_000_000, "items": [1]}),
     (1, {"g": "a", "amount": "10.5", "n": 2, "due": 2_000, "sent": 3_000_000}),
@@ -135,7 +135,7 @@ def test_a_written_value_is_parsed_after_an_operator_has_published_it():
 
 def test_a_decimal_is_summed_whatever_its_spelling_and_topic():
     events = {"t": [(0, {"x": "1.5"}), (0, {"x": 2.5})], "u": [(0, {"x": 2})]}
-    rows = run(lambda both: aggregate(both, cep.sum("x")), events, {"t": {"x": "double lenient"}, "u": {"x": "long"}})
+    rows = run(lambda both: aggregate(both, cep.sum("x")), events, {"t": {"x": "double"}, "u": {"x": "long"}})
     assert list_values(rows, "sum(x)") == [6]
     events = {"t": [(0, {"x": {"scale": 1, "value": "GQ=="}})]}
     assert list_values(run(lambda t: aggregate(t, cep.sum("x")), events, {"t": {"x": "double logical"}}), "sum(x)") == [

@@ -38,7 +38,7 @@ def test_window_columns_get_types_and_names_that_need_no_quotes():
     expected = {
         **WINDOW,
         "symbol": "string",
-        "venue": "string lenient",
+        "venue": "string",
         "count": "long",
         "mean(a.b)": "double as mean_a_b",
         "sum(qty)": "double as sum_qty",
@@ -73,7 +73,7 @@ def test_source_attributes_are_declared_as_the_rows_hold_them():
     schema = Schema.of(
         {
             "id": "string from device.id",
-            "n": "double lenient",
+            "n": "double",
             "Qty": "long as count",
             "m": "double",
             "twice": "double = m * 2",
@@ -88,7 +88,7 @@ def test_source_attributes_are_declared_as_the_rows_hold_them():
         return declare_columns([ResultOutput(stream.node)], {"trades": get_source_types(schema, is_strict=is_strict)})
 
     assert declare_from(events, is_strict=False) == {
-        "id": "string from device.id", "n": "double lenient", "Qty": "long", "m": "double", "items": "json"
+        "id": "string from device.id", "n": "double", "Qty": "long", "m": "double", "items": "json"
     }  # fmt: skip
     named = {"id": "string", "count": "long", "twice": "double", "tenant": "string"}
     assert declare_from(events.select(*named, "at"), is_strict=False) == named
@@ -151,7 +151,7 @@ class Broker:
 
 @pytest.mark.parametrize(("rejected", "kept"), [((), ["n", "g"]), (("schema",), [])])
 async def test_a_topic_is_created_with_the_attributes_that_its_broker_accepts(rejected, kept, caplog):
-    declared, broker = {"n": "long", "g": "string lenient"}, Broker(*rejected)
+    declared, broker = {"n": "long", "g": "string"}, Broker(*rejected)
     with caplog.at_level(logging.INFO):
         await create_result_topic(broker, "out", TopicSize(2, 3), declared)
     assert broker.created == [(2, 3, {name: declared[name] for name in kept})]

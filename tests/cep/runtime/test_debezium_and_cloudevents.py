@@ -115,8 +115,8 @@ def fill_topic(node: NodeProcess, topic: str, events: pd.DataFrame) -> None:
     encode, time_path, kind, key, amount, created = TOPICS[topic]
     schema = {
         "kind": f"string from {kind}",
-        "id": f"long from {key} lenient",
-        "amount": f"double from {amount} lenient",
+        "id": f"long from {key}",
+        "amount": f"double from {amount}",
         "created": f"timestamp(us) from {created}",
     }
     configs = {"event.time.path": time_path, "lateness.ms": "86400000", "idle.ms": "600000"}

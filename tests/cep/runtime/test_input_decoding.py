@@ -148,7 +148,7 @@ def avro_trade(schema_id: int = AVRO_ID) -> bytes:
 async def test_an_app_reads_the_same_values_as_a_query_in_every_format(cluster: Cluster) -> None:
     schema = {
         "symbol": "string as name", "price": "double", "quantity": "double", "at": "timestamp(us)", "tags": "json",
-        "tag": "string from tags[1]", "text": "string from quantity lenient", "total": "double = price * quantity",
+        "tag": "string from tags[1]", "text": "string from quantity", "total": "double = price * quantity",
         "tenant": "string from _key.tenant", "trace": "long from _headers.trace", "side": "long",
     }  # fmt: skip
     cluster.create("formats", schema)
@@ -276,7 +276,7 @@ async def test_an_app_of_the_last_release_keeps_its_results_until_a_new_version_
 
 
 async def test_an_agent_of_batches_gets_the_written_values(cluster: Cluster) -> None:
-    cluster.create("written", {"x": "double lenient"})
+    cluster.create("written", {"x": "double"})
     cluster.send("written", 0, [b'{"x": "2.5"}'])
     app = faust.App("written", broker=f"kafka://{cluster.node.kafka}", topic_partitions=1)
     events, found = cep.merge(app, "written", reports=False, strict=False), []
@@ -294,12 +294,10 @@ async def test_a_new_app_waits_for_records_and_commits_nothing_if_its_check_fail
     cluster.create("checked", {"quantity": "long"})
     async with running(cluster.make_app("checked", "quantity")) as runner:
         await wait_for_warning(runner, "waiting for records")
-        cluster.send("checked", 0, [b'{"quantity": "3"}'])
-        await wait_for_error(
-            runner, cep.PlanError, "timesplit topics alter checked --attribute 'quantity=long lenient'"
-        )
-    cluster.client.request("PATCH", "/topics/checked", body={"schema": {"quantity": "long lenient"}})
-    assert await backfill(cluster.make_app("checked", "quantity"), 1) == [{"quantity": 3}]
+        cluster.send("checked", 0, [b'{"quantity": "three"}'])
+        await wait_for_error(runner, cep.PlanError, "timesplit topics alter checked --attribute quantity=string")
+    cluster.client.request("PATCH", "/topics/checked", body={"schema": {"quantity": "string"}})
+    assert await backfill(cluster.make_app("checked", "quantity"), 1) == [{"quantity": "three"}]
 
 
 async def test_a_consumer_pauses_and_resumes_the_partitions_that_it_was_given(cluster: Cluster) -> None:

@@ -200,7 +200,7 @@ async def test_an_app_with_the_pin_of_release_0_5_continues_with_its_state_and_i
         events.filter(cep.col("absent").is_null()).to("orders-out", exactly_once=exactly_once)
         return app
 
-    create(node, "orders", amount="double lenient", twice="double = amount * 2")
+    create(node, "orders", amount="double", twice="double = amount * 2")
     send(node, "orders", 0, ("ann", 0), amount="2.5")
     with monkeypatch.context() as release:
         make_pins = InputDecoding.make_pins
