@@ -1,6 +1,7 @@
-"""The attributes whose types CREATE MATERIALIZED VIEW has guessed (docs/decisions/0136). Does no I/O.
+"""The attributes whose types Timesplit has chosen (docs/decisions/0136 and 0181). Does no I/O.
 
-The setting `schema.guessed` lists their keys. An attribute stays in the list until the user declares or drops it.
+The setting `schema.guessed` lists their keys: all that CREATE MATERIALIZED VIEW has declared, and the longs of a
+proposal, a file or a frame. An attribute stays in the list until the user declares or drops it.
 `schema.guessed.summed` lists those that views sum, and `schema.guessed.widened` those that have become doubles.
 """
 
@@ -9,6 +10,7 @@ from dataclasses import replace
 
 import msgspec
 
+from store.model.declarations import Declaration
 from store.model.fields import AttributeType
 from store.model.schema import parse_bound
 
@@ -40,6 +42,12 @@ def mark_summed(configs: Mapping[str, str], keys: Collection[str]) -> dict[str, 
 def mark_guessed(configs: Mapping[str, str], keys: Collection[str]) -> dict[str, str]:
     """Return the change that adds attributes to the list."""
     return {GUESSED: _format_keys({*list_guessed(configs), *keys})}
+
+
+def mark_chosen_longs(configs: Mapping[str, str], declarations: Mapping[str, str]) -> dict[str, str]:
+    """Return the change that lets the longs among declarations widen, because the user has not named their types."""
+    keys = [key for key, text in declarations.items() if Declaration.parse(key, text).kind is AttributeType.LONG]
+    return mark_guessed(configs, keys) if keys else {}
 
 
 def mark_widened(configs: Mapping[str, str], keys: Collection[str]) -> dict[str, str]:
@@ -86,11 +94,13 @@ def find_guess_changes(
         return {}
     old = parse_declarations(before.get("schema"))
     new = parse_declarations(changes["schema"])
+    guessed = list_guessed({GUESSED: changes.get(GUESSED, before[GUESSED]) or "[]"})
     if declared_keys is None:
         declared_keys = [key for key, text in old.items() if new.get(key) != text]
-    guessed = list_guessed({GUESSED: changes.get(GUESSED, before[GUESSED]) or "[]"})
+    elif changes.get(GUESSED) is not None:
+        declared_keys = ()  # The change itself says which of its attributes are guesses.
     kept = [key for key in guessed if key in new and key not in declared_keys]
-    if kept == guessed:
+    if kept == guessed == list_guessed(before):
         return {}
     unmarked = {GUESSED: _format_keys(kept) if kept else None}
     for setting in (SUMMED, WIDENED):

@@ -42,6 +42,8 @@ class Declarations(NamedTuple):
     by_name: dict[str, str | None]
     text_numbers: list[str]
     """The attributes that are strings although the frame has numbers."""
+    chosen: dict[str, str]
+    """The declarations that follow from a frame, unlike those whose types the caller has named."""
 
 
 class _Attribute(NamedTuple):
@@ -57,9 +59,9 @@ def read_schema_argument(schema: SchemaArgument) -> Declarations:
     """
     if (whole := _try_to_arrow_table(schema)) is not None:
         attributes = _declare_table(whole)
-        by_name: dict[str, str | None] = {attribute.name: attribute.text for attribute in attributes}
+        chosen = {attribute.name: attribute.text for attribute in attributes}
         text_numbers = [attribute.name for attribute in attributes if attribute.is_text_for_numbers]
-        return Declarations(by_name, text_numbers)
+        return Declarations({**chosen}, text_numbers, chosen)
     if not isinstance(schema, Mapping):
         raise InvalidSchemaError(f"schema must be a dict, a data frame or its schema, not {type(schema).__name__}.")
     declarations: dict[str, str | None] = {}
@@ -73,7 +75,7 @@ def read_schema_argument(schema: SchemaArgument) -> Declarations:
                 f"Attribute {name!r} has the type {kind!r}, but it must be a number, text, boolean, time or struct type"
                 f" of Arrow, pandas or Polars, or one of the strings {', '.join(map(repr, DECLARED_TYPES))}."
             )
-    return Declarations(declarations, [])
+    return Declarations(declarations, [], {})
 
 
 def _declare_table(table: "pa.Table") -> list[_Attribute]:

@@ -36,7 +36,7 @@ def check_large_numbers(topic: str, schema: Schema, numbers: Mapping[FieldPath, 
             key = schema.key_of(column)
             raise InvalidArgumentError(
                 f"Column {key!r} has the value {number}, which does not fit the long attribute of topic {topic!r}."
-                " Create the topic with the frame itself as its schema, or declare the attribute as 'string lenient'."
+                " Create the topic with the frame itself as its schema, or declare the attribute as 'string'."
             )
 
 

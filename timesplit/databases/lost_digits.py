@@ -138,7 +138,7 @@ def _choose_exact_field(field: Field, facts: ColumnFacts) -> Field | None:
     """Return a field that keeps the digits of some values, or None if `field` does."""
     if field.kind is AttributeType.DOUBLE:
         is_rounded = facts.rounds_integer or facts.rounds_fraction
-        return Field(AttributeType.STRING, field.path, is_lenient=True) if is_rounded else None
+        return Field(AttributeType.STRING, field.path) if is_rounded else None
     is_cut = facts.time_unit.per_second > field.cell_unit.per_second
     return Field(AttributeType.TIMESTAMP, field.path, facts.time_unit) if is_cut else None
 
@@ -147,8 +147,7 @@ def _iter_values(text: bytes, field: Field, start: str) -> Iterator[ColumnFacts]
     """Yield the facts of a field for each record in which its value may begin with the pattern `start`."""
     last_step = field.path.steps[-1]
     before = re.escape(orjson.dumps(last_step)[1:]) + b" ?:" if isinstance(last_step, str) else rb"[\[,]"
-    quote = b'"?' if field.is_lenient or field.kind is AttributeType.TIMESTAMP else b""
-    pattern = re.compile(before + b" ?" + quote + b"(" + start.encode() + b"[0-9.]*)")
+    pattern = re.compile(before + b' ?"?(' + start.encode() + b"[0-9.]*)")
     end = 0
     for match in pattern.finditer(text):
         if match.start() < end or _is_printed_float(match[1]):
@@ -202,7 +201,7 @@ def _iter_facts(cells: "pa.Array[Any]", field: Field) -> Iterator[ColumnFacts]:
     if classify_type(cells.type) is not CellKind.TEXT:
         add_cells(facts, cells)
         yield facts
-    elif field.is_lenient or field.kind is AttributeType.TIMESTAMP:
+    else:
         texts = cells.cast(pa.large_string())
         pattern = _FINER_FRACTIONS.get(field.column_type, LONG_DECIMAL)
         for text in texts.filter(pc.match_substring_regex(texts, pattern)).to_pylist():

@@ -153,6 +153,6 @@ def test_an_existing_topic_satisfies_the_schema_that_created_it_but_not_another_
     created = database.create_topic("again", schema=schema)
     assert created.schema.declared()["a.b"] == "string from a.b"
     assert database.create_topic("again", schema=schema, exist_ok=True) == created
-    for other in ("timestamp(s) from e", "timestamp(ms)", "timestamp(s) lenient"):
+    for other in ("timestamp(s) from e", "timestamp(ms)"):
         with pytest.raises(TopicExistsError, match="from d"):
             database.create_topic("again", schema={"c": other}, exist_ok=True)

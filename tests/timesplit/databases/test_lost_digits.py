@@ -84,7 +84,7 @@ def test_a_time_gets_a_warning_exactly_if_it_is_finer_than_its_attribute(databas
 
 
 def test_other_spellings_get_the_warning(database):
-    topic = create(database, {"a.b": "double lenient", "at": "timestamp"})
+    topic = create(database, {"a.b": "double", "at": "timestamp"})
     for records in (
         *list_forms({"a.b": str(BIG)}),
         timesplit.Record(json.dumps({"a": {"b": BIG}}).encode()),
