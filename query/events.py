@@ -27,21 +27,20 @@ from store.model.queries import RECORD_COLUMNS, AggregateQuery, Complete, Events
 from .checks.checklist import run_checks
 from .checks.reads import DeferredSnapshot, ReadDescription, list_deciding_columns
 from .checks.view_spans import narrow_view_span
-from .checks.widening import AttributeWidener
+from .checks.widening import run_with_widening
 
 _ORDERED_FUNCTIONS: Final = frozenset((Function.FIRST, Function.LAST, Function.OHLC))
 
 
 class EventQueryService:
-    """Opens topics for queries. It outlives them, because the widener remembers which records it has searched."""
+    """Opens topics for queries."""
 
     def __init__(self, node: NodeApi) -> None:
         self._node = node
-        self._widener = AttributeWidener(node)
 
     async def open(self, topic: str) -> "CheckedStream":
         """Raises: the errors of `open_stream`."""
-        return CheckedStream(self._node, topic, await open_stream(self._node, topic), self._widener)
+        return CheckedStream(self._node, topic, await open_stream(self._node, topic))
 
 
 @dataclass(slots=True)
@@ -51,7 +50,6 @@ class CheckedStream:
     node: NodeApi
     topic: str
     stream: StreamApi
-    widener: AttributeWidener
     followed_span: TimeRange | None = None
     """The time range that a follower of events has asked for. Its later queries read new events of any time."""
 
@@ -67,7 +65,7 @@ class CheckedStream:
                 raise
             return result if meta is result.meta else replace(result, meta=meta)
 
-        return await self.widener.run(begin_and_check, _close_events)
+        return await run_with_widening(self.node, begin_and_check, _close_events)
 
     async def aggregate(
         self, query: AggregateQuery, *, after: str | None = None, consistency: Consistency
@@ -80,7 +78,7 @@ class CheckedStream:
             meta = await self._check(query, result.meta, after, consistency)
             return result if meta is result.meta else replace(result, meta=meta)
 
-        return await self.widener.run(compute_and_check)
+        return await run_with_widening(self.node, compute_and_check)
 
     async def wait_for_records(self, as_of: str, wait_s: float) -> bool:
         return await self.stream.wait_for_records(as_of, wait_s)

@@ -17,13 +17,14 @@ from store.inspection.topic_warnings import TopicWarning
 from .column_gaps import check_column_gaps
 from .guess_losses import check_lost_digits
 from .reads import ReadDescription
+from .widening import explain_obstacle
 
 Check = Callable[[NodeApi, ReadDescription], Awaitable[Sequence[TopicWarning]]]
 
 
-async def check_records(_node: NodeApi, read: ReadDescription) -> Sequence[TopicWarning]:
+async def check_records(node: NodeApi, read: ReadDescription) -> Sequence[TopicWarning]:
     """Return what the store knows about the records, such as mistyped values. `widening.py` acts on those."""
-    warnings = await read.snapshot.find_warnings(read.columns)
+    warnings = [explain_obstacle(node, warning) for warning in await read.snapshot.find_warnings(read.columns)]
     return warnings if read.reads_history else omit_source_changes(warnings)
 
 

@@ -55,9 +55,8 @@ async def check_lost_digits(node: NodeApi, read: ReadDescription) -> list[TopicW
     # The check of a time decodes every record, which a client's query on an index should not wait for.
     limit = UNLIMITED if read.is_step else SEARCHED
     warnings: list[TopicWarning] = []
-    for column in list_guessed_columns(topic):
-        is_used = read.columns is None or column in read.columns
-        if not is_used or not _is_lossy(topic.schema, column):
+    for column in list_guessed_columns(topic, *_LOSSY_TYPES):
+        if read.columns is not None and column not in read.columns:
             continue
         snapshot = await read.open_snapshot()
         schema = snapshot.scan_plan.schema  # It may be older than the topic's.

@@ -1,16 +1,17 @@
-"""Makes a guessed `long` attribute a `double` once the records need that (docs/decisions/0136).
+"""Makes a guessed `long` attribute a `double` once the records need that (docs/decisions/0136 and 0181).
 
-The decoder counts a fraction in a `long` as mistyped. The first query or step that gets this warning changes the
-type and starts again, so no result has a null in place of the fraction.
+A fraction in a `long` causes the warning `narrow_type`. The first query or step that gets it changes the type and
+starts again, so no result has a null in place of the fraction.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
-from uuid import UUID
 
 import anyio
+import msgspec
 
 from raft.threads import run_slow_work
 from sharding.api.consistency import Finality
@@ -24,28 +25,26 @@ from sharding.topics.guessed_attributes import list_guessed, mark_widened
 from store.errors import StoreError
 from store.inspection.proposal import EXACT_INTEGER_MAX
 from store.inspection.topic_warnings import TopicWarning
-from store.limits.lru_cache import BytesCache
+from store.inspection.warning_codes import WarningCode
 from store.model.events import ALL_TIME, TimeRange
 from store.model.fields import AttributeType, Field
-from store.model.queries import AnyOf, Condition, EventsQuery
-from store.model.schema import alter_schema
+from store.model.queries import AnyOf, Condition, EventsQuery, Filter
+from store.model.schema import Schema, alter_schema
 from store.query.arrow_results import EventsStream
 from store.query.planner import ScanPlan
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
 from ..decoding.decoder import PAYLOAD, Misfit, RecordDecoder
-from ..decoding.edge_scan import SEARCHED, read_batches
 from ..decoding.fidelity import Fidelity, Loss, to_text
 from ..decoding.field_uses import Use
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-CACHE_BYTES: Final = 1 << 20
-ENTRY_BYTES: Final = 200
+CACHED_SCHEMAS: Final = 1_024
+ATTEMPTS_MAX: Final = 10
 COMMIT_S_MAX: Final = 5.0
-"""How long a statement waits for the catalog, which may have no quorum, before it returns its result with a warning."""
-_LONG_END: Final = 2.0**63
+"""How long a statement waits for the catalog, which may have no quorum, before it keeps its warning."""
 
 
 class _Result(Protocol):
@@ -56,158 +55,135 @@ class _Result(Protocol):
 ResultT = TypeVar("ResultT", bound=_Result)
 
 
-class AttributeWidener:
-    """Widens attributes for clients' queries. It searches each record once, because other faults may persist."""
+async def run_with_widening(
+    node: NodeApi,
+    begin: Callable[[], Awaitable[ResultT]],
+    discard: Callable[[ResultT], Awaitable[None]] | None = None,
+) -> ResultT:
+    """Start a query, and start it once more if its warnings have made a guessed attribute wider."""
+    result = await begin()
+    if not result.meta.warnings:
+        return result
+    is_final = False
+    try:
+        is_final = not await try_widen(node, result.meta.warnings)
+    finally:
+        if not is_final and discard is not None:
+            await discard(result)
+    return result if is_final else await begin()
 
-    def __init__(self, node: NodeApi) -> None:
-        self._node = node
-        self._searched = BytesCache[tuple[UUID, str], str](CACHE_BYTES)
-        """For each topic and column, the snapshot up to which there is no reason or no way to widen it."""
-        self._doubles = BytesCache[tuple[UUID, str], int](CACHE_BYTES)
-        """For each topic and column, the epoch from which it is known to be a double."""
-        self.epoch = 0
 
-    async def run(
-        self,
-        begin: Callable[[], Awaitable[ResultT]],
-        discard: Callable[[ResultT], Awaitable[None]] | None = None,
-    ) -> ResultT:
-        """Start a query, and start it once more if its warnings have made a guessed attribute wider."""
-        first_epoch = self.epoch
-        result = await begin()
-        is_final = False
-        try:
-            is_final = not await self.widen(result.meta.warnings, first_epoch)
-        finally:
-            if not is_final and discard is not None:
-                await discard(result)
-        return result if is_final else await begin()
+async def try_widen(node: NodeApi, warnings: Iterable[TopicWarning]) -> bool:
+    """Act on the warnings of a client's query, and return whether it must start again."""
+    is_widened = False
+    for warning in warnings:
+        # The warning stays if the type cannot be changed now.
+        with suppress(ShardingError, StoreError, OSError):
+            is_widened |= await widen_attribute(node, warning)
+    return is_widened
 
-    async def widen(self, warnings: Sequence[TopicWarning], first_epoch: int) -> bool:
-        """Return whether a type behind a statement's warnings may have changed since it began in `first_epoch`."""
-        is_changed = False
-        for warning in warnings:
-            if warning.problem != "mistyped":
-                continue
-            for column in warning.columns:
-                # The warning stays if the type cannot be changed now.
-                with suppress(ShardingError, StoreError, OSError):
-                    is_changed |= await self._widen_column(warning.topic, column, first_epoch)
-        return is_changed
 
-    async def _widen_column(self, name: str, column: str, first_epoch: int) -> bool:
-        topic = self._node.topics.find(name)
-        if topic is None:
-            return False
-        key = (topic.topic_id, column)
-        if column in list_guessed_columns(topic, AttributeType.DOUBLE):
-            # A step or another statement may have widened it after this statement took its snapshot.
-            return self._find_double_epoch(key) > first_epoch
-        if topic.is_standby or column not in list_guessed_columns(topic, AttributeType.LONG):
-            return False
-        stream = await open_stream(self._node, name)
-        after = self._searched.get(key)
-        snapshot = await stream.take_snapshot(ALL_TIME, finality=Finality.NO_ATTRIBUTES, after=after)
-        try:
-            token = snapshot.meta().as_of
-            decoder = RecordDecoder(topic, self._node.streams.writer_schemas)
-            batches = read_batches(snapshot.scan_plan, ALL_TIME, SEARCHED)
-            found = await run_slow_work(find_fraction, decoder, batches, read_as_doubles(topic, [column]))
-        finally:
-            snapshot.release()
-        if found is not None and await widen_attribute(self._node, topic, column):
-            return True
-        self._searched.remove_if(lambda other: other == key)
-        self._searched.put(key, token, len(token) + ENTRY_BYTES)
+async def widen_attribute(node: NodeApi, warning: TopicWarning, attempts: int = ATTEMPTS_MAX) -> bool:
+    """Widen the attribute of a warning, unless the user has declared or indexed it, or an integer would be rounded.
+
+    Return whether its type has changed since the query that has this warning began.
+    """
+    topic = node.topics.find(warning.topic) if is_narrow(warning) else None
+    if topic is None or topic.schema is None:
+        return False
+    schema, column = topic.schema, warning.attribute
+    if column in list_guessed_columns(topic, AttributeType.DOUBLE):
+        return True  # A step or another statement has widened it after the query took its snapshot.
+    if column not in list_guessed_columns(topic, AttributeType.LONG) or column in schema.indexes or topic.is_standby:
+        return False
+    if await _has_rounded_integer(node, topic, warning):
         return False
 
-    def _find_double_epoch(self, key: tuple[UUID, str]) -> int:
-        known = self._doubles.get(key)
-        if known is not None:
-            return known
-        self.epoch += 1
-        self._doubles.put(key, self.epoch, ENTRY_BYTES)
-        return self.epoch
+    key = schema.key_of(column)
+    declaration = replace(schema.declaration(column), kind=AttributeType.DOUBLE)
+    changes = schema_configs(alter_schema(schema, {key: declaration.text})) | mark_widened(topic.configs, [key])
+    expected = {name: topic.configs.get(name) for name in (*SCHEMA_NAMES, BINDINGS, GUESSED)}
+    try:
+        with anyio.fail_after(COMMIT_S_MAX):
+            await node.topic_admin.set_topic_configs(topic.name, changes, expected=expected, declared_keys=())
+    except ChangedMeanwhileError:
+        # The concurrent change may have widened another attribute.
+        await node.materialized.catch_up()
+        return attempts > 1 and await widen_attribute(node, warning, attempts - 1)
+    return True
 
 
-def list_guessed_columns(topic: Topic, kind: AttributeType | None = None) -> list[str]:
-    """Return the columns of a topic's guessed attributes, or of those that have one type."""
-    keys = list_guessed(topic.configs)
-    schema = topic.schema
-    if not keys or schema is None:
-        return []
+def is_narrow(warning: TopicWarning) -> bool:
+    return warning.code == WarningCode.NARROW_TYPE.text
+
+
+def explain_obstacle(node: NodeApi, warning: TopicWarning) -> TopicWarning:
+    """Return a warning that also says why its guessed attribute has not widened, in case that it does not."""
+    topic = node.topics.find(warning.topic) if is_narrow(warning) else None
+    if topic is None or topic.schema is None:
+        return warning
+    if warning.attribute not in list_guessed_columns(topic, AttributeType.LONG):
+        return warning
+    if topic.is_standby:
+        obstacle = "A standby cannot widen an attribute, so run this query or the command below on the primary."
+    elif warning.attribute in topic.schema.indexes:
+        obstacle = "It does not widen by itself, because a double cannot have its index."
+    else:
+        obstacle = "It does not widen by itself if a double would round one of its integers beyond 2^53."
+    # The command must end the message.
+    summary, _, rest = warning.message.partition(". ")
+    return msgspec.structs.replace(warning, message=f"{summary}. {obstacle} {rest}")
+
+
+def list_guessed_columns(topic: Topic, *kinds: AttributeType) -> Sequence[str]:
+    """Return the columns of a topic's guessed attributes, or of those that have one of these types."""
+    if GUESSED not in topic.configs or topic.schema is None:
+        return ()
+    return _select_guessed(topic.configs["schema"], topic.configs[GUESSED], kinds)
+
+
+@lru_cache(CACHED_SCHEMAS)
+def _select_guessed(schema_text: str, guessed_text: str, kinds: tuple[AttributeType, ...]) -> Sequence[str]:
+    """Cache the selection, because every query needs it, and a file can have hundreds of columns."""
+    schema = Schema.parse(schema_text)
+    keys = list_guessed({GUESSED: guessed_text})
     columns = [column for column in schema.attributes if schema.key_of(column) in keys]
-    return [column for column in columns if kind in {None, schema.attributes[column]}]
-
-
-def read_as_doubles(topic: Topic, columns: Collection[str]) -> dict[str, Field]:
-    """Return the fields that decode the `long` attributes among some columns as doubles."""
-    schema = topic.schema
-    if schema is None:
-        return {}
-    longs = [column for column in columns if schema.attributes.get(column) is AttributeType.LONG]
-    return {column: replace(schema.field(column), kind=AttributeType.DOUBLE) for column in longs}
-
-
-def find_fraction(
-    decoder: RecordDecoder, batches: Iterable["pa.RecordBatch"], fields: Mapping[str, Field]
-) -> str | None:
-    """Return a field that has a fraction, or that is guessed and has a double beyond the range of a long. Blocks."""
-    guessed = list_guessed_columns(decoder.topic)
-    for batch in batches:
-        for name, column in decoder.decode(batch, fields).columns.items():
-            present = column.values if column.is_null is None else column.values[~column.is_null]
-            values = present.astype(float)
-            if (values % 1).any():
-                return name
-            is_too_large = (abs(values) > _LONG_END).any()
-            if is_too_large and name in guessed and _find_rounded(decoder, [batch], name, fields[name]) is None:
-                return name
-    return None
+    return tuple(column for column in columns if not kinds or schema.attributes[column] in kinds)
 
 
 def find_rounded_value(
     decoder: RecordDecoder, scan: ScanPlan, span: TimeRange, column: str, double: Field
 ) -> Misfit | None:
     """Return an integer of a numeric attribute that a double cannot hold. It decodes only the large values. Blocks."""
-    return _find_rounded(decoder, _read_large_values(scan, span, column), column, double)
+    return _find_rounded(decoder, _read_records(scan, span, _select_large(column)), column, double)
 
 
-async def _has_rounded_integer(node: NodeApi, topic: Topic, column: str) -> bool:
-    assert topic.schema is not None, "The column is an attribute."
+async def _has_rounded_integer(node: NodeApi, topic: Topic, warning: TopicWarning) -> bool:
+    column = warning.attribute
+    assert topic.schema is not None, "The warning is about an attribute."
+    assert column is not None, "The warning is about an attribute."
     field = replace(topic.schema.field(column), kind=AttributeType.DOUBLE)
     decoder = RecordDecoder(topic, node.streams.writer_schemas)
+    # The warning's own number is null in the column, and may be an integer beyond the range of a long.
+    is_example = [Condition("_partition", "=", warning.partition), Condition("_offset", "=", warning.offset)]
     stream = await open_stream(node, topic.name)
     snapshot = await stream.take_snapshot(ALL_TIME, finality=Finality.NO_ATTRIBUTES)
     try:
-        found = await run_slow_work(find_rounded_value, decoder, snapshot.scan_plan, ALL_TIME, column, field)
-        return found is not None
+        for conditions in (is_example, _select_large(column)):
+            batches = _read_records(snapshot.scan_plan, ALL_TIME, conditions)
+            if await run_slow_work(_find_rounded, decoder, batches, column, field) is not None:
+                return True
+        return False
     finally:
         snapshot.release()
 
 
-async def widen_attribute(node: NodeApi, topic: Topic, column: str) -> bool:
-    """Make a `long` a `double`, unless the user has declared or indexed it, or an integer would be rounded.
-
-    Return whether the schema has changed, which a concurrent request may have done too.
-    """
-    schema = topic.schema
-    if schema is None or column not in list_guessed_columns(topic, AttributeType.LONG) or column in schema.indexes:
-        return False
-    if await _has_rounded_integer(node, topic, column):
-        return False
-    declaration = replace(schema.declaration(column), kind=AttributeType.DOUBLE)
-    changes = schema_configs(alter_schema(schema, {schema.key_of(column): declaration.text}))
-    changes |= mark_widened(topic.configs, [schema.key_of(column)])
-    expected = {name: topic.configs.get(name) for name in (*SCHEMA_NAMES, BINDINGS, GUESSED)}
-    with suppress(ChangedMeanwhileError), anyio.fail_after(COMMIT_S_MAX):
-        await node.topic_admin.set_topic_configs(topic.name, changes, expected=expected, declared_keys=())
-    return True
+def _select_large(column: str) -> list[Filter]:
+    return [AnyOf([[Condition(column, ">=", EXACT_INTEGER_MAX)], [Condition(column, "<=", -EXACT_INTEGER_MAX)]])]
 
 
-def _read_large_values(scan: ScanPlan, span: TimeRange, column: str) -> Iterator["pa.RecordBatch"]:
-    is_large = AnyOf([[Condition(column, ">=", EXACT_INTEGER_MAX)], [Condition(column, "<=", -EXACT_INTEGER_MAX)]])
-    yield from EventsStream(scan, EventsQuery(span=span, columns=[*EVENT_KEY_COLUMNS, *PAYLOAD], conditions=[is_large]))
+def _read_records(scan: ScanPlan, span: TimeRange, conditions: Sequence[Filter]) -> Iterator["pa.RecordBatch"]:
+    yield from EventsStream(scan, EventsQuery(span=span, columns=[*EVENT_KEY_COLUMNS, *PAYLOAD], conditions=conditions))
 
 
 def _find_rounded(

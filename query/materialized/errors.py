@@ -15,7 +15,7 @@ class BlockedError(Exception):
 
 
 class WidenedError(BlockedError):
-    """A guessed attribute has been widened, so the definition must be built again from its text."""
+    """An attribute has been widened, so the definition must be built again from its text."""
 
 
 class StaleSnapshotError(Exception):

@@ -32,7 +32,7 @@ from store.model.schema import AttributeType, Schema
 from ..batched_result import BatchedResult
 from ..checks.checklist import run_checks
 from ..checks.reads import ReadDescription
-from ..checks.widening import AttributeWidener
+from ..checks.widening import run_with_widening
 from ..snapshots import release_snapshots, take_snapshots
 from .execution import EventSelection, HistoryExecutor
 from .plan import QueryPlan
@@ -55,7 +55,6 @@ class CepQueryService:
         self._pool = pool
         self._turns = Turns(pool.settings.queries_max)
         self._planning = anyio.CapacityLimiter(1)
-        self._widener = AttributeWidener(node)
 
     async def query(
         self,
@@ -72,7 +71,7 @@ class CepQueryService:
         `name` is used in row ids, as in a `cep` app. Raises: InvalidQueryError, and any error of an event query.
         """
         begin = partial(self._begin, topics, spec, selection, by=by, name=name, consistency=consistency)
-        return await self._widener.run(begin, lambda narrow: narrow.batches.aclose())
+        return await run_with_widening(self._node, begin, lambda narrow: narrow.batches.aclose())
 
     async def _begin(
         self,

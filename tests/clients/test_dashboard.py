@@ -53,7 +53,7 @@ def test_the_current_revenue_has_every_trip(tmp_path):
         with timesplit.connect(node.http) as database:
             with pytest.warns(DataWarning) as caught:
                 database.sql(CREATE)
-            for fact in ("total as long", "borough as string", "can expire"):
+            for fact in ("total as long", "borough as string", "keeps its history"):
                 assert any(fact in str(one.message) for one in caught)
             assert read() == expected
             wait_until(lambda: node.get_json("/api/v1/topics/revenue")["offsets"][0][1])

@@ -1,4 +1,4 @@
-"""Lets `__current` wait while materialized views replace themselves after a guessed attribute has widened."""
+"""Lets `__current` wait while materialized views replace themselves after an attribute has widened."""
 
 import asyncio
 from typing import Final
@@ -8,7 +8,7 @@ import anyio
 from sharding.api.materialized import CHANGING, ViewDefinition
 from sharding.api.node import NodeApi
 
-from ..definition.pins import has_widened_view, is_only_widened, list_pins, pin_names
+from ..definition.pins import has_widened_view, is_only_widened, list_pins, matches_pins
 
 WAIT_S_MAX: Final = 15.0
 """A view's leader notices the change within `runner.POLL_S`."""
@@ -51,6 +51,6 @@ def _is_outdated(node: NodeApi, definition: ViewDefinition) -> bool:
         return True
     for name, pins in list_pins(definition).items():
         topic = node.topics.find(name)
-        if topic is not None and pin_names(topic, pins) != pins:
+        if topic is not None and not matches_pins(topic, pins):
             return True
     return False

@@ -81,7 +81,7 @@ def check_pattern(clause: MatchClause, source: str, schema: Schema | None) -> Ch
 def list_changed_texts(before: CheckedPattern, after: CheckedPattern) -> list[str]:
     """Return the attributes behind the texts that a clause makes from other types after a change of the schema."""
     pairs = zip(before.spelled, after.spelled, strict=True)
-    return list_attributes(new for old, new in pairs if old.kind is not new.kind)
+    return list_attributes(new for old, new in pairs if old.kind != new.kind)
 
 
 def format_as_select(clause: MatchClause, source: str) -> str:

@@ -21,7 +21,7 @@ _VERBS: Final = frozenset(("create", "drop", "alter", "refresh"))
 _CREATE_SYNTAX: Final = (
     "CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH ('setting' = 'value', ...)] AS SELECT ..."
 )
-_DROP_SYNTAX: Final = "DROP MATERIALIZED VIEW [IF EXISTS] name"
+_DROP_SYNTAX: Final = "DROP MATERIALIZED VIEW [IF EXISTS] name [CASCADE | RESTRICT]"
 _REFRESH_SYNTAX: Final = "REFRESH MATERIALIZED VIEW name FROM '2026-01-06' TO '2026-01-07'"
 _TIME_TYPES: Final = ("timestamptz", "timestamp", "date")
 _WITHOUT_ZONE: Final = re.compile(r"[\d-]{10}([Tt ][\d:.,]+)?")
@@ -40,6 +40,7 @@ class CreateView:
 class DropView:
     path: tuple[str, ...]
     may_be_missing: bool
+    drops_dependents: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,9 +135,12 @@ class _StatementParser:
     def parse_drop(self) -> DropView:
         self._expect("materialized", "view")
         may_be_missing, path = self.accept("if", "exists"), self._parse_path()
+        drops_dependents = self.accept("cascade")
+        if not drops_dependents:
+            self.accept("restrict")
         if self._at < len(self._tokens):
             raise self._make_error()
-        return DropView(path=path, may_be_missing=may_be_missing)
+        return DropView(path=path, may_be_missing=may_be_missing, drops_dependents=drops_dependents)
 
     def parse_refresh(self) -> RefreshView:
         self._expect("materialized", "view")

@@ -1,6 +1,7 @@
-"""Stops a materialized view before it writes rows in which a guessed attribute differs from the undeclared field.
+"""Stops a materialized view before it writes rows from which a type has dropped numbers or digits.
 
-The decoder counts none of these cases as a fault, so `fractions.py` cannot find them.
+A guessed `long` is widened, and the view continues. In other cases, the view waits for the user's declaration. It also
+stops once a guessed attribute is not the field that the query's spelling would name.
 """
 
 from collections.abc import Container, Sequence
@@ -11,19 +12,24 @@ from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
 
 from ...checks.guess_losses import LOST_DIGITS
-from ...checks.widening import list_guessed_columns
+from ...checks.widening import is_narrow, list_guessed_columns, widen_attribute
 from ...sql.binding.bindings import HiddenName
 from ..definition.declarations import analyze_fields
 from ..definition.definitions import restore_dialect
-from ..errors import BlockedError
+from ..errors import BlockedError, WidenedError
 from ..lookbacks import find_input_span
-from .step_context import StepContext
+from .step_context import REPAIR, StepContext
 
 
 async def check_guesses(context: StepContext, warnings: Sequence[TopicWarning], span: TimeRange) -> None:
     """Check the records that a step's query has read. Raises: BlockedError."""
+    # All attributes widen before the view replaces itself, so that it does so only once.
+    widened = [warning for warning in warnings if await widen_attribute(context.node, warning)]
+    if widened:
+        first = widened[0]
+        raise WidenedError(f"The attribute {first.attribute!r} of topic {first.topic!r} has become a double. {REPAIR}")
     for warning in warnings:
-        if warning.cause == LOST_DIGITS:
+        if is_narrow(warning) or warning.cause == LOST_DIGITS:
             raise BlockedError(warning.message)
     topics = filter(None, map(context.node.topics.find, context.definition.topics))
     guessed = {(topic.name, column) for topic in topics for column in list_guessed_columns(topic)}

@@ -23,9 +23,8 @@ from sharding.errors import NotLeaderError, ShardingError
 from sharding.services.lookup_states import awaits_mirror
 from sharding.services.stream_access import open_stream
 from sharding.topics.configs import is_compacted, is_restoring
-from store.errors import StoreError
+from store.errors import InvalidQueryError, StoreError
 from store.inspection.fix_commands import topics_command
-from store.inspection.range_warnings import NOT_COUNTED, PARTLY_COUNTED
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 
@@ -33,8 +32,9 @@ from ...sql.binding.table_names import LATEST_SUFFIX
 from ...sql.service import SqlService
 from ...sql.sources.latest_tables import EXPIRED
 from ...sql.syntax.quoting import quote_name
-from ..definition.pins import pin_names
+from ..definition.pins import describe_changed_pin, pin_names
 from ..errors import BlockedError, StaleSnapshotError
+from .faulty_inputs import marks_rows
 from .positions import get_floors
 from .source_reader import read_bounds
 from .step_planner import covers_offsets
@@ -72,8 +72,27 @@ async def carry_floors(node: NodeApi, view: Topic, definition: ViewDefinition) -
     return tuple(replace(one, first_offsets=floors) for one, floors in pairs)
 
 
+def check_tables_kept(node: NodeApi, definition: ViewDefinition, before: ViewDefinition | None) -> None:
+    """Raise InvalidQueryError if the rows of a new lookup table can expire, which would block the view later.
+
+    A table of the definition `before` passes, because a replacement is the remedy for every blocked view.
+    """
+    former_names = () if before is None else before.topics[1:]
+    for lookup in definition.lookups:
+        command = _format_keep_command(node, node.topics.get(lookup.name))
+        if command is not None and lookup.name not in former_names:
+            raise InvalidQueryError(_describe_expiry(lookup.name, command))
+
+
+def _describe_expiry(table: str, command: str) -> str:
+    return (
+        f"The rows of the lookup table {table!r} can expire, which would block the materialized view. To keep them,"
+        f" run: {command}"
+    )
+
+
 async def list_notices(node: NodeApi, definition: ViewDefinition) -> list[TopicWarning]:
-    """Report the lookup tables whose rows can expire, or may have expired."""
+    """Report the lookup tables whose rows may have expired, and those of a replaced view whose rows can expire."""
     notices: list[TopicWarning] = []
     for one in definition.lookups:
         command, parts = _format_keep_command(node, topic := node.topics.get(one.name)), list[str]()
@@ -81,10 +100,7 @@ async def list_notices(node: NodeApi, definition: ViewDefinition) -> list[TopicW
         if await _has_expired(node, one.name, firsts, ()):
             parts.append(f"The lookup table {one.name!r} has lost records to retention. Produce any missing row again.")
         if command:
-            parts.append(
-                f"The rows of the lookup table {one.name!r} can expire, which would block the materialized view. To"
-                f" keep them, run: {command}"
-            )
+            parts.append(_describe_expiry(one.name, command))
         if parts:
             notice = make_warning(
                 WarningCode.EXPIRING_LOOKUP_TABLE,
@@ -121,7 +137,7 @@ def spoils_joined_rows(warning: TopicWarning) -> bool:
     """Return whether a warning about a lookup table makes the rows that join it doubtful for good."""
     # The step itself has checked that the table is not behind, and that it has lost no key.
     is_checked = warning.problem in DELAY_STATES or warning.cause == EXPIRED
-    return warning.affects_result and not is_checked and warning.cause not in {NOT_COUNTED, PARTLY_COUNTED}
+    return marks_rows(warning) and not is_checked
 
 
 def find_lookup_change(node: NodeApi, definition: ViewDefinition) -> str | None:
@@ -131,12 +147,9 @@ def find_lookup_change(node: NodeApi, definition: ViewDefinition) -> str | None:
             return f"The lookup table {one.name!r} was deleted or recreated. Make sure that it has all its rows."
         if node.topics.find(table := one.name + LATEST_SUFFIX):
             return f"The topic {table!r} hides the lookup table of that name. Delete that topic."
-        for name, text in () if is_restoring(topic.configs) else pin_names(topic, one.pins).items():
-            if text != one.pins[name]:
-                return (
-                    f"The column {name!r} of the lookup table {one.name!r} has changed from"
-                    f" `{one.pins[name] or 'undeclared'}` to `{text or 'undeclared'}`."
-                )
+        change = None if is_restoring(topic.configs) else describe_changed_pin(topic, one.pins, "lookup table")
+        if change is not None:
+            return change
     return None
 
 

@@ -46,8 +46,6 @@ class StepContext:
     known_floors: KnownFloors = field(default_factory=KnownFloors)
     settled_limit: SettledLimit = field(default_factory=SettledLimit)
     sightings: SourceSightings = field(default_factory=SourceSightings)
-    was_unchecked: bool = False
-    """Whether even a short range had unchecked records, and so has every range since."""
     respelled_names: list[tuple[str, HiddenName]] | None = None
     """The query's names that mean an attribute in another case, with their topics, once a step has needed them."""
     tasks: TaskSet = field(default_factory=TaskSet)

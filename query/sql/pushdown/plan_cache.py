@@ -75,6 +75,8 @@ class DirectPlan:
     is_postgresql: bool = False
     program: Program | None = None
     """The formulas of the output, if it has any."""
+    guessed: tuple[str, ...] = ()
+    """The topic's guessed attributes at the time when the program was compiled."""
     obstacle: str = ""
     """Why the formulas have no program. Such a plan cannot run, and is cached so that DuckDB is not asked again."""
 

@@ -199,8 +199,8 @@ def _find_program_obstacle(
     if is_step and not _only_shifts_times(plan.select):
         return "the steps of a materialized view have other passes than the formulas"
     topic = request.context.node.topics.find(plan.topic) if plan.is_postgresql else None
-    if topic is not None and list_guessed_columns(topic):
-        return "the topic has attributes of guessed types, on which the division of integers depends"
+    if topic is not None and list_guessed_columns(topic) != plan.guessed:
+        return "other attributes have guessed types now, on which the division of integers depends"
     if program.should_skip():
         return "a recent result was too large for the node, or had values that only DuckDB computes"
     return None

@@ -85,7 +85,8 @@ def _add_program(plan: DirectPlan, draft: Draft, described: pa.Schema, connectio
     program = compile_program(translated.output, layout, evaluate, session)
     types = [*layout.types, *program.types]
     schema = _adopt_types(described, [types[position] for position in layout.output_positions])
-    return replace(plan, select=select, layout=layout, program=program, schema=schema)
+    guessed = tuple(next(iter(draft.guessed.values()), ()))
+    return replace(plan, select=select, layout=layout, program=program, schema=schema, guessed=guessed)
 
 
 def _has_same_form(translated: SelectPlan, written: SelectPlan) -> bool:

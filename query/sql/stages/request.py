@@ -16,7 +16,6 @@ from store.limits.lru_cache import BytesCache
 from store.model.events import TimeRange
 from store.model.time_zones import CACHED_ZONES
 
-from ...checks.widening import AttributeWidener
 from ...patterns.worker_pool import HistoryWorkerPool
 from ..binding.overlays import Overlay
 from ..binding.postgres.dialect import PostgresDialect
@@ -49,7 +48,6 @@ class SqlContext:
     disputed_years: BytesCache[tzinfo, frozenset[int]]
     """The results of `find_disputed_years`. Each counts as one byte."""
     hidden_fields: HiddenFields
-    widener: AttributeWidener
     sandboxes: Sandboxes
     table_index: TableIndex
     turns: Turns
@@ -66,7 +64,6 @@ def make_sql_context(node: NodeApi, engine: SqlEngine, pattern_workers: HistoryW
         plans=DialectPlanCaches(),
         disputed_years=BytesCache(CACHED_ZONES),
         hidden_fields=HiddenFields(node),
-        widener=AttributeWidener(node),
         sandboxes=Sandboxes(node),
         table_index=TableIndex(node),
         turns=Turns(engine.settings.statements_max),

@@ -14,6 +14,7 @@ from sharding.api.admission import QueryTicket
 from store.errors import InvalidQueryError, QueryTooLargeError
 
 from ...batched_result import BatchedResult
+from ...checks.widening import try_widen
 from ...snapshots import is_repairable_damage
 from ..engine.earlier_statements import EarlierStatements
 from ..engine.open_results import RELEASE_S, make_room_for_retry
@@ -57,7 +58,6 @@ class Retries:
     async def run(self, attempt: Callable[[bool], Awaitable[BatchedResult]]) -> BatchedResult:
         """Return the result of the first attempt that leaves no reason. It is told whether to check all records."""
         used: set[Reason] = set()
-        first_epoch = self._context.widener.epoch
         narrow_schema: pa.Schema | None = None
         while True:
             earlier = EarlierStatements(self._context.engine, self._ticket)
@@ -78,7 +78,7 @@ class Retries:
             if Reason.WIDENED_ATTRIBUTE in used:
                 return await self._check_announced(result, narrow_schema)
             has_warnings_to_act_on = bool(result.meta.warnings) and not self._is_step
-            if not has_warnings_to_act_on or not await self._widen(result, first_epoch):
+            if not has_warnings_to_act_on or not await self._widen(result):
                 return result
             _mark_used(Reason.WIDENED_ATTRIBUTE, used)
             narrow_schema = result.schema
@@ -98,11 +98,11 @@ class Retries:
     async def _make_room(self, earlier: EarlierStatements) -> bool:
         return await make_room_for_retry(self._context.engine, self._ticket) or await earlier.wait()
 
-    async def _widen(self, result: BatchedResult, first_epoch: int) -> bool:
+    async def _widen(self, result: BatchedResult) -> bool:
         """Return whether an attribute has widened. The result is closed unless it is still right."""
         is_kept = False
         try:
-            is_kept = not await self._context.widener.widen(result.meta.warnings, first_epoch)
+            is_kept = not await try_widen(self._context.node, result.meta.warnings)
         finally:
             if not is_kept:
                 await result.batches.aclose()

@@ -244,7 +244,8 @@ async def test_the_first_acl_blocks_and_errors_are_shown_only_to_readers_of_the_
 async def test_rows_whose_keys_a_dropped_source_had_changed_are_not_covered_by_an_erasure(tmp_path):
     async with view_node(tmp_path) as one:
         for key in ("upper(s) AS _key", "_key"):
-            await one.execute("DROP MATERIALIZED VIEW IF EXISTS middle")
+            if one.node.topics.find("middle") is not None:
+                await one.node.topic_admin.delete_topic("middle")
             await one.define(f"SELECT _ts, {key}, n FROM t", "middle")
             await one.define("FROM middle")
         erasure = await one.wait(one.node.erasures.erase("t", b"a"))

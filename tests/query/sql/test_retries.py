@@ -1,7 +1,7 @@
 """A statement is repeated once for each reason."""
 
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -22,9 +22,9 @@ def make_result(*warnings):
 
 
 async def run(*outcomes):
-    widener = SimpleNamespace(epoch=0, widen=AsyncMock(return_value=True))
-    context = SimpleNamespace(widener=widener, engine=SimpleNamespace(connected={}, extra_threads=ExtraThreads(0)))
-    return await Retries(context, None, is_announced=False, is_step=False).run(AsyncMock(side_effect=outcomes))
+    context = SimpleNamespace(node=None, engine=SimpleNamespace(connected={}, extra_threads=ExtraThreads(0)))
+    with patch("query.sql.stages.retries.try_widen", AsyncMock(return_value=True)):
+        return await Retries(context, None, is_announced=False, is_step=False).run(AsyncMock(side_effect=outcomes))
 
 
 async def test_the_same_reason_does_not_count_twice():

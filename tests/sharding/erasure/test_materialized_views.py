@@ -165,7 +165,7 @@ async def test_former_sources_count_and_the_others_are_listed_without_forbidden_
             "orphan": "SELECT * FROM middle",
         }.items():
             await one.define(query, name)
-        await one.execute("DROP MATERIALIZED VIEW middle")
+        await one.node.topic_admin.delete_topic("middle")
         if is_repaired:
             await one.define("SELECT * FROM u", "middle")
             await one.define("SELECT * FROM middle", "orphan")

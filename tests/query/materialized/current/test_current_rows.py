@@ -351,7 +351,7 @@ async def test_the_remedies_for_inherited_misses_and_for_mistyped_and_infinite_v
     inverses = "SELECT _ts, n, 1 / (n - 2) AS inverse FROM v"
     guarded = inverses.replace("(n - 2)", "nullif(n - 2, 0)")
     async with view_node(tmp_path) as one:
-        await one.write((300, {"n": "32"}))
+        await one.write(*[(300, {"n": "unread"})] * 10)
         await fill(one)
         await one.define(inverses, "w")
         await one.write((200, 16))
@@ -360,9 +360,9 @@ async def test_the_remedies_for_inherited_misses_and_for_mistyped_and_infinite_v
         assert {*dict(await one.list_problems("FROM w"))} == {"missed", "mistyped", "non_finite"}
         assert (await read(one, "w"))[0] == (0, 17)
         assert "mistyped" in dict(await one.list_problems(SUMS))
-        await one.node.topic_admin.set_topic_configs("t", {"schema": '{"n": "long lenient"}'})
-        for name in "wv":
-            await one.execute(f"DROP MATERIALIZED VIEW {name}")
+        await one.delete(300, 301)
+        await one.write((300, 32))
+        await one.execute("DROP MATERIALIZED VIEW v CASCADE")
         for name, query in (("v", SUMS), ("w", guarded)):
             await one.define(query, name)
             await one.catch_up(name)

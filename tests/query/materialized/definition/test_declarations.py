@@ -58,13 +58,13 @@ async def test_fields_get_types_that_keep_their_values(tmp_path):
         ("sum(A)", [0, 2], "long", 2),
         ("avg(2 * coalesce(a, 0) + 1)", [1, 2], "long", 4),
         ("sum(a)", [None, None], "long", None),
-        ("sum(a)", [1, "2.5"], "double lenient", 3.5),
+        ("sum(a)", [1, "2.5"], "double", 3.5),
         ("sum(a)", [2**53 + 1, 0], "long", 2**53 + 1),
         ("sum(a // 2)", [3, 5], "long", 3),
         ("sum(CASE WHEN a > 3 THEN 1 END)", [3, 5], "long", 1),
         ("count(DISTINCT a)", ["200", "404"], "string", 2),
         ("count(epoch(a))", [SECONDS + ms / 1_000 for ms in range(200)], "timestamp(s)", 200),
-        ("count(a)", [1, "x"], "string lenient", 2),
+        ("count(a)", [1, "x"], "string", 2),
         ("count(a)", [[1], [2]], "json", 2),
         ("sum(a.b)", [{"b": 1}, {"b": 2}], "long from a.b", 3),
         ("epoch(max(a))", [SECONDS, None, SECONDS + 0.5], "timestamp(s)", SECONDS + 0.5),
@@ -107,7 +107,7 @@ async def test_a_type_also_fits_the_records_that_the_query_omits(tmp_path):
 
 async def test_the_user_chooses_a_type_that_the_values_leave_open(tmp_path):
     cases = [
-        (["9.5", "10.5"], "double lenient", 10.5),
+        (["9.5", "10.5"], "double", 10.5),
         ([None], "long", None),
         ([SECONDS] * 20 + [START_MS], "long", START_MS),
     ]
@@ -125,12 +125,12 @@ async def test_the_user_chooses_a_type_that_the_values_leave_open(tmp_path):
 async def test_no_attribute_changes_the_values_or_the_order_that_other_queries_see(tmp_path):
     cases = [
         ("t", "count(t)", [SECONDS + 0.000_25], "timestamp(s)", 1),
-        ("t", "count(t)", [START_MS + 0.5], "string lenient", 1),
-        ("price", "max(price::DOUBLE)", ["9.50", "10.5"], "double lenient", 10.5),
+        ("t", "count(t)", [START_MS + 0.5], "string", 1),
+        ("price", "max(price::DOUBLE)", ["9.50", "10.5"], "double", 10.5),
         ("price", "sum(price::INT)", ["9", "10"], "string", 19),
-        ("price", "count(price)", ["9.5", "10.5"], "double lenient", 2),
-        ("a", "sum(a)", [1.5, 2, "007"], "double lenient", 10.5),
-        ("a", "sum(a)", [1.5, 2, "0.50000000000000000001"], "double lenient", 4),
+        ("price", "count(price)", ["9.5", "10.5"], "double", 2),
+        ("a", "sum(a)", [1.5, 2, "007"], "double", 10.5),
+        ("a", "sum(a)", [1.5, 2, "0.50000000000000000001"], "double", 4),
     ]
     async with view_node(tmp_path) as one:
         for at, (name, measure, values, kind, expected) in enumerate(cases):
@@ -237,7 +237,7 @@ async def test_a_fraction_in_a_long_stops_a_view_of_any_release(tmp_path):
         released = replace(one.make_context("old").definition, keeps_fractions=False, version=2)
         await one.node.materialized.replace(one.node.topics.get("old").topic_id.bytes, released)
         await one.write((0, 2), (1, 5.75), *[(2, "text")] * 50)
-        with pytest.raises(BlockedError, match="fraction"):
+        with pytest.raises(BlockedError, match="n=double"):
             await compute(one, "n", "t", "old")
         with pytest.raises(BlockedError) as caught:
             await one.catch_up()
@@ -264,7 +264,7 @@ async def test_no_time_field_is_proposed_for_a_view_because_its_query_sets_the_e
         assert (proposal.sampled, proposal.time, proposal.command) == (1, None, None)
 
 
-async def test_a_lookup_table_is_declared_and_only_its_current_fractions_count(tmp_path, monkeypatch):
+async def test_a_lookup_table_is_declared_and_only_its_current_fractions_count(tmp_path):
     async with view_node(tmp_path) as one:
         await produce(one, {"id": 1, "a": 3})
         await produce(one, {"s": "k", "id": 1, "rate": 2}, topic="z", configs={"cleanup.policy": "compact"})
@@ -276,9 +276,6 @@ async def test_a_lookup_table_is_declared_and_only_its_current_fractions_count(t
             await compute(one)
         await one.write((2, {"s": "k", "id": 1, "rate": 4}), (2, {"s": "other", "rate": "text"}), topic="z")
         assert await compute(one) == [(12,)]
-        monkeypatch.delattr(
-            "query.materialized.steps.fractions.select_latest"
-        )  # An unchanged table is not searched again.
         await one.write((5, {"id": 1, "a": 1}), topic="p")
         await one.catch_up()
         assert await one.rows("r") == [(0, 12), (5, 4)]

@@ -29,7 +29,7 @@ def test_malformed_statements_are_rejected():
     endings = ("", "v", "v AS", "a-b AS FROM t", "v WITH () AS FROM t", "v WITH (a = 1, a = 2) AS FROM t", "v WITH (a")
     for text in (
         *(f"CREATE MATERIALIZED VIEW {one}" for one in (*endings, "v AS FROM t" + " " * 20_000)),
-        "DROP MATERIALIZED VIEW v CASCADE",
+        "DROP MATERIALIZED VIEW v CASCADE RESTRICT",
         "REFRESH MATERIALIZED VIEW v",
         "REFRESH MATERIALIZED VIEW v FROM '2026-01-06'",
         "REFRESH MATERIALIZED VIEW v FROM 1 TO 2",

@@ -122,7 +122,7 @@ async def test_a_fraction_in_a_lookup_table_or_beside_other_faults_widens_too(tm
         await produce(one, {"id": 1, "a": 3})
         await produce(one, {"s": "k", "id": 1, "rate": 2}, topic="z", configs={"cleanup.policy": "compact"})
         await one.define('SELECT p._ts, a * rate AS r FROM p JOIN "z.__latest" USING (id)')
-        await one.write((1, {"a": "n/a"}), topic="p")
+        await one.write((1, {"a": "many"}), topic="p")
         assert await one.list_problems("SELECT sum(a) FROM p") == [("mistyped", 1)]
         assert get_declared(one)["a"] == "long"
         await one.write((2, {"a": 0.5}), topic="p")

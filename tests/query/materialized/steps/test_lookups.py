@@ -122,11 +122,18 @@ async def test_the_steps_of_a_join_add_up_to_the_plain_query_and_other_joins_are
                 await one.define(query, "rejected")
 
 
-@pytest.mark.parametrize("configs", [COMPACTED, {"retention.ms": "999999999"}])
+async def let_table_expire(one):
+    """Limit the retention afterwards, because CREATE rejects a table whose rows can expire."""
+    limits = {"retention.ms": "999999999", "history.retention.ms": "999999999"}
+    await one.node.topic_admin.set_topic_configs("z", limits)
+
+
+@pytest.mark.parametrize("configs", [COMPACTED, {}])
 async def test_rows_keep_their_values_and_an_unchanged_table_is_not_read_again(tmp_path, monkeypatch, configs):
     async with view_node(tmp_path) as one:
         await create_table(one, configs)
         await one.define(NAMES.replace("SELECT", "SELECT DISTINCT ON (t._ts)"))
+        await let_table_expire(one)
         await look_up(one, 0)
         with monkeypatch.context() as patch:
             forbid_reads(patch)
@@ -158,9 +165,10 @@ async def test_retention_blocks_only_if_it_removes_a_key_and_the_remedies_work(t
         await one.node.shard_access.drop_runs(one.node.topics.get("z").topic_id, 1 << 20)
 
     async with view_node(tmp_path) as one:
-        await create_table(one, {"retention.ms": "999999999"})
+        await create_table(one, {})
         await one.define(NAMES)
-        [notice] = await list_notices(one.node, one.make_context().definition)
+        await let_table_expire(one)
+        [notice] = await one.define(NAMES)
         for second in (1, 2):
             await update_and_expire({1: "new", 2: "two"}, second)
         assert await look_up(one, 0) == "new"
@@ -177,16 +185,17 @@ async def test_retention_blocks_only_if_it_removes_a_key_and_the_remedies_work(t
         assert [each.command for each in await list_notices(one.node, one.make_context().definition)] == [None]
 
 
-async def test_a_table_without_a_schema_is_reported_until_its_records_are_kept(tmp_path):
+async def test_a_table_without_a_schema_is_rejected_until_its_records_are_kept(tmp_path):
+    query = "SELECT t._ts, z._value->>'name' AS name FROM t JOIN \"z.__latest\" z ON decode(z._key) = n"
     async with view_node(tmp_path) as one:
         configs = {"retention.ms": "999999999", "retention.bytes": "999999999"}
         await one.node.topic_admin.create_topic(NewTopic(name="z", partitions=1, configs=configs))
         await put(one, {1: "old"})
-        await one.define("SELECT t._ts, z._value->>'name' AS name FROM t JOIN \"z.__latest\" z ON decode(z._key) = n")
+        with pytest.raises(InvalidQueryError, match="can expire") as caught:
+            await one.define(query)
+        await run_command(one, str(caught.value))
+        assert await one.define(query) == []
         assert await look_up(one, 0) == "old"
-        [notice] = await list_notices(one.node, definition := one.make_context().definition)
-        await run_command(one, notice.message)
-        assert await list_notices(one.node, definition) == []
 
 
 async def test_a_changed_or_recreated_table_blocks_and_a_restore_is_awaited(tmp_path):
@@ -260,9 +269,10 @@ async def test_a_step_waits_for_the_writer_schemas_of_a_table(tmp_path):
 
 async def test_a_compacted_table_blocks_when_a_key_expires_but_not_when_a_client_deletes_it(tmp_path):
     async with view_node(tmp_path) as one:
-        await create_table(one, {"cleanup.policy": "compact,delete", "retention.ms": "999999999"})
+        await create_table(one, {"cleanup.policy": "compact,delete"})
         await put(one, {1: "new"})
         await one.define(f"/* postgres_dialect=postgresql TimeZone=Asia/Tokyo */ {NAMES} / 2")
+        await let_table_expire(one)
         await one.catch_up()
         shard, _ = one.node.shard_access.get_shard_and_chain(topic_id := one.node.topics.get("z").topic_id.bytes, 0)
         for start in (1, 2):
@@ -278,10 +288,11 @@ async def test_a_compacted_table_blocks_when_a_key_expires_but_not_when_a_client
 @pytest.mark.parametrize("has_lost_key", [False, True])
 async def test_a_join_follows_a_wider_source_but_accepts_no_lost_key(tmp_path, has_lost_key):
     async with view_node(tmp_path) as one:
-        await create_table(one, {"cleanup.policy": "compact,delete", "retention.ms": "999999999"})
+        await create_table(one, {"cleanup.policy": "compact,delete"})
         await put(one, {1: "new"})
         await one.define("SELECT _ts, n FROM t", "r")
         await one.define(f"SELECT t._ts, n, name FROM r t LEFT {JOIN}")
+        await let_table_expire(one)
         await one.catch_up()
         shard, _ = one.node.shard_access.get_shard_and_chain(topic_id := one.node.topics.get("z").topic_id.bytes, 0)
         await shard.submit(RaiseLogStart(topic_id, 0, 1 + has_lost_key))
@@ -310,14 +321,14 @@ async def test_a_view_that_is_a_lookup_table_changes_without_blocking_its_join(t
 
 async def test_a_statement_that_cannot_report_on_its_table_changes_nothing(tmp_path, monkeypatch):
     async with view_node(tmp_path) as one:
-        await one.node.topic_admin.create_topic(NewTopic(name="z", partitions=1, configs={"retention.ms": "999999999"}))
+        await one.node.topic_admin.create_topic(NewTopic(name="z", partitions=1, is_from_kafka=True))
         await put(one, {1: "old"})
         with monkeypatch.context() as patch:
             patch.setattr("query.materialized.steps.lookups._has_expired", AsyncMock(side_effect=TimeoutError))
             with pytest.raises(TimeoutError):
                 await one.define(NAMES)
         assert (one.node.topics.find("v"), one.node.topics.get("z").schema) == (None, None)
-        assert (await one.define(NAMES))[1:] == await list_notices(one.node, one.make_context().definition) != []
+        assert [notice.code for notice in await one.define(NAMES)] == ["declared_attributes"]
 
 
 async def load_name(one, offset, name, log_start=0):
