@@ -1,34 +1,39 @@
-"""Runs `store.query.mistyped_counter` for queries, and finishes in the background what a query had to leave out."""
+"""Finds the faults in the time range of a query, with `store.query.mistyped_counter` and `range_prober`."""
 
-import asyncio
-import logging
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
-from weakref import WeakKeyDictionary
+
+from msgspec.structs import replace
 
 from raft.errors import RaftError
-from raft.tasks import TaskSet, start_task
 from store.errors import DamagedRunError, StoreError
-from store.inspection.range_warnings import Example, MistypedValues, merge_warnings, warn_uncounted
+from store.index.time_index import IndexSnapshot
+from store.inspection.evolution_warnings import EvolutionWarning
+from store.inspection.range_findings import Example, MistypedValues, RangeFindings, Suspicions
+from store.inspection.range_warnings import QueriedRange, list_suspicions, merge_warnings
 from store.inspection.topic_warnings import TopicWarning
 from store.inspection.value_counts import list_sources
 from store.limits.nonblocking import WouldWaitError, before_long_work, without_waiting
 from store.model.events import ALL_TIME, TimeRange
 from store.model.sources import Source
-from store.query.mistyped_counter import MistypedCache, MistypedCounter, select_suspects
+from store.query.mistyped_counter import MistypedCache, MistypedCounter, select_suspects, unwrap_source
 from store.query.planner import ScanPlan
+from store.runs.reader import RunFile
 
 from ..errors import ShardingError
 from .local_topics import LocalTopic
 from .query_snapshots import QuerySnapshots
+from .range_prober import RangeProber
 
 CACHE_BYTES_MAX: Final = 16 << 20
-# The background task does the work of one query in each round.
-ROUNDS_MAX: Final = 2_000
-ROUND_PAUSE_S: Final = 0.2
+# A topic's description decodes at most about this many records whose faults are not counted yet.
+DESCRIBED_RECORDS_MAX: Final = 131_072
 READ_ERRORS: Final = (ShardingError, StoreError, RaftError, OSError)
+
+_NO_SUSPICIONS: Final = Suspicions()
+_NO_FINDINGS: Final = RangeFindings()
 
 T = TypeVar("T")
 
@@ -36,95 +41,115 @@ T = TypeVar("T")
 class MistypedMonitor:
     """Finds the faults in snapshots of this node's data. The caller must have pinned their runs."""
 
-    def __init__(self, snapshots: QuerySnapshots, tasks: TaskSet, logger: logging.Logger) -> None:
+    def __init__(self, snapshots: QuerySnapshots, monotonic: Callable[[], float], now_ms: Callable[[], int]) -> None:
         self._snapshots = snapshots
-        self._tasks = tasks
-        self._logger = logger
         self._cache = MistypedCache(CACHE_BYTES_MAX)
-        self._background = WeakKeyDictionary[LocalTopic, asyncio.Task[None]]()
+        self._prober = RangeProber(snapshots.topics, self._cache, monotonic, now_ms)
 
-    async def add_warnings(
+    async def find_warnings(
         self,
-        sampled: list[TopicWarning],
         local: LocalTopic,
         plan: ScanPlan,
         span: TimeRange,
         columns: Collection[str] | None,
+        *,
+        newest: Sequence[TopicWarning],
+        evolved: Sequence[EvolutionWarning],
     ) -> list[TopicWarning]:
-        """Replace the sample's warnings about faults by those of a query's range, unless that cannot be read."""
-        try:
-            found = await self.find(local, plan, span, columns)
-            if plan.schema is None or not (found or sampled):
-                return sampled
-            has_values = any(one.found_count for one in found)
-            total = await self._run(local, partial(_count_events, plan, span)) if has_values else 0
-        except READ_ERRORS as error:
-            self._logger.warning("Cannot count the mistyped values of topic %r: %s", local.topic.name, error)
-            return [*sampled, *warn_uncounted(local.topic.name, plan.schema, columns)]
-        return merge_warnings(sampled, found, topic=local.topic.name, schema=plan.schema, columns=columns, total=total)
+        """Return the warnings about the records in a query's range. Raises: the errors of a query."""
+        suspicions = _NO_SUSPICIONS
+        if newest or evolved:
+            suspicions = list_suspicions(newest, () if span == ALL_TIME else evolved)
+        found = await self.find(local, plan, span, columns, suspicions)
+        if found is _NO_FINDINGS and suspicions is _NO_SUSPICIONS:
+            return []
+        total = await self._run(local, partial(_count_events, plan, span)) if found.has_faults else 0
+        queried = QueriedRange(local.topic.name, plan.schema, total, is_whole_topic=span == ALL_TIME)
+        return merge_warnings(queried, found, newest, evolved)
 
     async def add_older(self, sampled: Sequence[TopicWarning], local: LocalTopic) -> list[TopicWarning]:
-        """Add the faults of a whole topic that are all older than the sample."""
+        """Add the faults of a whole topic that are all older than the sample, as far as they are cheap to count."""
         found: list[TopicWarning] = []
         if local.topic.schema is not None:
             with suppress(*READ_ERRORS), local.history.pin():
                 plan = (await self._snapshots.take_local(local, ALL_TIME)).reading
-                found = await self.add_warnings([], local, plan, ALL_TIME, None)
+                plan = replace(plan, sources=await self._run(local, partial(_select_cheap, plan.sources)))
+                counted = await self._count(local, plan, ALL_TIME, _list_used(plan, None))
+                total = await self._run(local, partial(_count_events, plan, ALL_TIME)) if counted else 0
+                found = merge_warnings(QueriedRange(local.topic.name, plan.schema, total), RangeFindings(counted))
         known = {(one.problem, one.attribute) for one in sampled}
         return [*sampled, *(one for one in found if (one.problem, one.attribute) not in known)]
 
     async def find(
-        self, local: LocalTopic, plan: ScanPlan, span: TimeRange, columns: Collection[str] | None
+        self,
+        local: LocalTopic,
+        plan: ScanPlan,
+        span: TimeRange,
+        columns: Collection[str] | None,
+        suspicions: Suspicions,
+    ) -> RangeFindings:
+        """Examine the event time and the attributes behind `columns`. Raises: the errors of a query."""
+        used = _list_used(plan, columns)
+        counted = await self._count(local, plan, span, used)
+        search = self._prober.prepare(local, plan, span, used, suspicions)
+        if search is None:
+            return RangeFindings(counted) if counted else _NO_FINDINGS
+        sampled = await self._run(local, search.find_faults)
+        writers = await self._run(local, partial(search.find_writers, suspicions.writers)) if suspicions.writers else ()
+        return RangeFindings(counted, sampled, writers) if counted or sampled or writers else _NO_FINDINGS
+
+    async def _count(
+        self, local: LocalTopic, plan: ScanPlan, span: TimeRange, used: Collection[str]
     ) -> list[MistypedValues]:
-        """Return the faults that the attributes behind `columns` may have. Raises: the errors of a query."""
-        if plan.schema is None or (counter := await self._count(local, plan, span, columns)) is None:
+        schema = plan.schema
+        suspects = select_suspects(plan.sources) if used else ()
+        if schema is None or not suspects:
             return []
-        is_idle = (task := self._background.get(local)) is None or task.done()
-        if counter.is_exhausted and counter.has_advanced and is_idle:
-            work = self._count_rest(local, span, columns)
-            self._background[local] = self._tasks.add(start_task("count mistyped values", work))
+        registered = self._snapshots.topics.schemas.registered
+
+        def count() -> MistypedCounter:
+            return MistypedCounter(local.topic.topic_id, schema, used, span, registered, self._cache).count(suspects)
+
+        counter = await self._run(local, count)
         found: list[MistypedValues] = []
-        for name, tally in counter.tallies.items():
-            if tally.count or not tally.is_complete:
+        for key, tally in counter.tallies.items():
+            if tally.count:
                 example: Example | None = None
                 # Retention may have removed the records, which does not change the count.
                 with suppress(*READ_ERRORS):
-                    example = await self._run(local, partial(counter.explain, local.topic.name, name))
-                found.append(MistypedValues(name, tally.count, tally.is_complete, example))
+                    example = await self._run(local, partial(counter.explain, local.topic.name, key))
+                found.append(MistypedValues(key, tally.count, is_complete=True, example=example))
         return found
 
-    async def _count(
-        self, local: LocalTopic, plan: ScanPlan, span: TimeRange, columns: Collection[str] | None
-    ) -> MistypedCounter | None:
-        if (schema := plan.schema) is None or not (suspects := select_suspects(plan.sources)):
-            return None
-        if not (used := list_sources(schema, columns)):
-            return None
-        registered = self._snapshots.topics.schemas.registered
-
-        def count(sources: Sequence[Source]) -> MistypedCounter:
-            return MistypedCounter(local.topic.topic_id, schema, used, span, registered, self._cache).count(sources)
-
-        return await self._run(local, partial(count, suspects))
-
-    async def _count_rest(self, local: LocalTopic, span: TimeRange, columns: Collection[str] | None) -> None:
-        # The next query reports an error, and continues the count.
-        with suppress(*READ_ERRORS):
-            for _ in range(ROUNDS_MAX):
-                await asyncio.sleep(ROUND_PAUSE_S)
-                if self._snapshots.topics.find_local(local.topic.topic_id) is not local:
-                    return
-                with local.history.pin():
-                    plan = (await self._snapshots.take_local(local, span)).reading
-                    counter = await self._count(local, plan, span, columns)
-                if counter is None or not (counter.is_exhausted and counter.has_advanced):
-                    return
-
     async def _run(self, local: LocalTopic, work: Callable[[], T]) -> T:
+        try:
+            with without_waiting():
+                return work()
         # The retry in a thread also reports the damage.
-        with suppress(WouldWaitError, DamagedRunError), without_waiting():
-            return work()
+        except WouldWaitError, DamagedRunError:
+            pass
         return await self._snapshots.run_in_thread(local, work)
+
+
+def _list_used(plan: ScanPlan, columns: Collection[str] | None) -> list[str]:
+    return [] if plan.schema is None else sorted(list_sources(plan.schema, columns))
+
+
+def _select_cheap(sources: Sequence[Source]) -> list[Source]:
+    """Return the sources that know their faults, and a few of the newest local ones that must be decoded."""
+    selected: list[Source] = []
+    records_left = DESCRIBED_RECORDS_MAX
+    for source in reversed(sources):
+        stored = unwrap_source(source)[0]
+        is_counted = isinstance(stored, IndexSnapshot) or (isinstance(stored, RunFile) and stored.mistyped is not None)
+        if is_counted:
+            selected.append(source)
+        elif getattr(stored, "is_local", True):
+            before_long_work()
+            records_left -= stored.count
+            if records_left >= 0:
+                selected.append(source)
+    return selected[::-1]
 
 
 def _count_events(plan: ScanPlan, span: TimeRange) -> int:

@@ -22,7 +22,8 @@ from store.decoding.schema_cache import SchemaId, SchemaKind
 from store.errors import StoreError
 from store.inspection.evolution_warnings import EvolutionWarning, find_evolution_warnings
 from store.inspection.field_binder import bind_schema, load_roots
-from store.inspection.topic_warnings import TopicWarning, select_warnings
+from store.inspection.topic_warnings import select_warnings
+from store.inspection.warning_codes import WarningCode
 from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.schema import Schema
 from store.runs.manifest import ManifestKey, SplitManifest
@@ -120,28 +121,29 @@ class TopicWriters:
                     roots = [name for name, one in outline.roots.items() if not names.isdisjoint(one.names)]
                     yield from (Writer(is_key, schema_id, name) for name in roots or [*outline.roots][:1])
 
-    async def add_warnings(
-        self,
-        others: Sequence[TopicWarning],
-        source: tuple[LocalTopic, RecordSampler],
-        span: TimeRange,
-        columns: Collection[str] | None,
-    ) -> list[TopicWarning]:
-        """Add the warnings about these columns in a span. They replace others about the same missing values."""
-        found: list[TopicWarning] = []
-        if self._lookup.registered.kinds or self._lookup.has_registry:
-            # If the partitions are not open on this node, the result itself reports that.
-            with suppress(ShardingError):
-                found = select_warnings(await self._find_warnings(*source, span, columns), columns)
-        if not found:
-            return [*others]
-        explained = {one.attribute for one in found if one.problem == "missing"}
-        kept = (one for one in others if one.problem not in {"missing", "sparse"} or one.attribute not in explained)
-        return [*kept, *found]
+    async def find_warnings(
+        self, source: tuple[LocalTopic, RecordSampler], span: TimeRange, columns: Collection[str] | None
+    ) -> list[EvolutionWarning]:
+        """Return the warnings about these columns for the writers that the splits and partitions in a span may have."""
+        if not self._lookup.registered.kinds and not self._lookup.has_registry:
+            return []
+        try:
+            found = await self._find_warnings(*source, span, columns)
+        except ShardingError:  # The partitions are not open on this node, and the result itself reports that.
+            return []
+        if columns is not None:
+            return [change for change in found if select_warnings([change.warning], columns)]
+        # A query that names no column returns the documents as they were written, so their old names are no fault.
+        return [
+            change._replace(warning=change.warning.to_advice())
+            if change.warning.code == WarningCode.EVOLVED_CONTENTS.text
+            else change
+            for change in found
+        ]
 
     async def _find_warnings(
         self, local: LocalTopic, sampler: RecordSampler, span: TimeRange, columns: Collection[str] | None
-    ) -> list[TopicWarning]:
+    ) -> list[EvolutionWarning]:
         topic, registered = local.topic, self._lookup.registered
         if (schema := topic.schema) is None:
             return []
@@ -173,7 +175,7 @@ class TopicWriters:
         splits = (one for one in local.history.published if overlaps(one.span, span))
         read = {*sampled, *_iter_live(local, span), *(Writer(*one) for split in splits for one in split.writers)}
         read.update(*(own for split, own in unlisted.items() if overlaps(split.span, span)))
-        return [one.warning for one in found if not read.isdisjoint(one.affected)]
+        return [one for one in found if not read.isdisjoint(one.affected)]
 
     async def _fetch(self, ids: Sequence[SchemaId]) -> None:
         if missing := [one for one in dict.fromkeys(ids) if one not in self._lookup.registered.kinds]:

@@ -9,7 +9,7 @@ writer schema has arrived, or an attribute has its first fault of a kind. Other 
 pause, and it runs in the background while queries use the previous one. That does not hold if the topic is so small
 that inspecting it costs little, or if it has not been queried for so long that the previous one would mislead.
 
-A query's warnings about dropped values come from its time range instead (`mistyped_monitor`).
+For a query, these warnings are only advice and hints. Those that can fail it come from its range (`mistyped_monitor`).
 """
 
 import asyncio
@@ -111,7 +111,7 @@ class WarningMonitor:
         self._logger = logger
         self._states = WeakKeyDictionary[LocalTopic, _TopicState]()
         self._tasks = TaskSet()
-        self.mistyped: Final = MistypedMonitor(sampler.snapshots, self._tasks, logger)
+        self.mistyped: Final = MistypedMonitor(sampler.snapshots, monotonic, now_ms)
 
     async def close(self) -> None:
         await self._tasks.close()
@@ -138,7 +138,7 @@ class WarningMonitor:
 
     async def _are_clean(self, local: LocalTopic, schema: Schema, names: set[str]) -> bool:
         """Return True if the newest records are known to have no fault in these decoded columns."""
-        live, counts, splits = local.live_index, _get_counts(local), local.history.splits
+        live, counts, splits = local.live_index, local.find_value_counts(), local.history.splits
         if live is None or counts is None or not names.isdisjoint(counts.faults):
             return False
         if not splits or counts.record_count >= SAMPLE_RECORDS:
@@ -210,7 +210,7 @@ class WarningMonitor:
         if cached.end_offsets == self._list_end_offsets(local):
             return _Validity.CURRENT
         may_be_old = False
-        if (counts := _get_counts(local)) is not None:
+        if (counts := local.find_value_counts()) is not None:
             known: Mapping[str, Faults] = cached.faults if counts is cached.counts else {}
             changes = [
                 (before, after)
@@ -236,7 +236,7 @@ class WarningMonitor:
         return offset_count <= SMALL_RECORDS_MAX and cached.inspection.size_bytes <= SMALL_BYTES_MAX
 
     async def _make_inspection(self, local: LocalTopic) -> _CachedInspection:
-        topic, counts, started_s = local.topic, _get_counts(local), self._monotonic()
+        topic, counts, started_s = local.topic, local.find_value_counts(), self._monotonic()
         identity, starts, end_offsets = self._identify(local), self._get_starts(local), self._list_end_offsets(local)
         counted, faults = (0, {}) if counts is None else (counts.record_count, dict(counts.faults))
         inspection = None
@@ -307,10 +307,3 @@ def _is_optional(before: Faults, after: Faults, added_count: int) -> bool:
     """Return whether the only new faults are missing values, and too few for a warning."""
     missing_count = after.missing - before.missing
     return after._replace(missing=before.missing) == before and missing_count <= MISSING_SHARE_MAX * added_count
-
-
-def _get_counts(local: LocalTopic) -> ValueCounts | None:
-    live = local.live_index
-    if live is None or (live.schema is not local.topic.schema and live.schema != local.topic.schema):
-        return None
-    return live.counts

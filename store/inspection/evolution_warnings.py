@@ -2,6 +2,8 @@
 
 Only versions of the same record type are compared, because a topic may have several types with different fields.
 Protobuf has no aliases, so a message that may be a renamed one is compared too, and the user decides.
+
+A field that some versions simply lack was added or removed, which is ordinary evolution. Its warning is advice.
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
@@ -10,7 +12,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import Final, NamedTuple
 
-from ..decoding.outlines import Outline, TypeKind, Writer, find_inner_renames
+from ..decoding.outlines import NULL_TYPE, Member, Outline, TypeKind, Writer, find_inner_renames
 from ..decoding.resolution import Resolution, find_branch, is_bound_to, resolve, resolve_cases
 from ..decoding.table_versions import parse_avro_version
 from ..model.bindings import NULL, OTHER_TYPE, Binding
@@ -41,6 +43,7 @@ class _Finding(NamedTuple):
     cause: str
     advice: str
     command: str | None = None
+    affects_result: bool = True
 
 
 def find_evolution_warnings(
@@ -69,6 +72,21 @@ def find_evolution_warnings(
                 yield found
             if field.kind is AttributeType.JSON and (found := _compare_contents(topic, schema, column, family)):
                 yield found
+
+
+def add_evolution_warnings(others: Iterable[TopicWarning], evolved: Sequence[EvolutionWarning]) -> list[TopicWarning]:
+    """Add warnings about writers. They replace those about absent fields, for which they have the better remedy."""
+    added = [change.warning for change in evolved]
+    explained = {warning.attribute for warning in added if warning.problem == "missing"}
+    # A record that has the field under another spelling shows that it was not simply added or removed.
+    proven = {warning.attribute for warning in added if warning.affects_result}
+
+    def is_explained(warning: TopicWarning) -> bool:
+        is_absence = warning.code in {WarningCode.MISSING_FIELD.text, WarningCode.SPARSE_FIELD.text}
+        is_weaker = warning.attribute in proven or not warning.affects_result
+        return is_absence and is_weaker and warning.attribute in explained
+
+    return [*(warning for warning in others if not is_explained(warning)), *added]
 
 
 def omit_source_changes(warnings: Iterable[TopicWarning]) -> list[TopicWarning]:
@@ -213,7 +231,36 @@ def _compare(
     if is_absence and _is_source_column(field, roots.values()):
         cause = _SOURCE_CHANGE + cause
     code = WarningCode.EVOLVED_TYPE if is_type_change else WarningCode.EVOLVED_FIELD
-    return _make_warning(topic, schema, column, affected, _Finding(code, state, cause, advice, command), len(roots))
+    having = [case for cases in then.values() for case in cases if case.is_found]
+    is_ordinary = is_absence and all(_is_plain_absence(new, having) for _, _, new in wrong)
+    # Without a command, no declaration of this attribute would end an error.
+    finding = _Finding(code, state, cause, advice, command, affects_result=not is_ordinary and command is not None)
+    return _make_warning(topic, schema, column, affected, finding, len(roots))
+
+
+def _is_plain_absence(lacking: Resolution, having: Sequence[Resolution]) -> bool:
+    """Return whether a version's record lacks a field, and has none that may be the same one under another name."""
+    depth = len(lacking.members)
+    record = lacking.parents[depth]
+    if record is None:  # The parent has another type.
+        return False
+    if record.siblings:  # In Protobuf, a renamed field keeps its number, and would have been found.
+        return True
+    own_members = record.get_members()
+    for case in having:
+        if depth >= len(case.members):
+            continue
+        parent, member = case.parents[depth], case.members[depth]
+        if parent is None or member is None or member.name in own_members:
+            continue
+        dropped = [own for name, own in own_members.items() if name not in parent.get_members()]
+        if any(not _list_kinds(own).isdisjoint(_list_kinds(member)) for own in dropped):
+            return False
+    return True
+
+
+def _list_kinds(member: Member) -> set[TypeKind]:
+    return {outline.kind for outline in member.list_types() if outline is not NULL_TYPE}
 
 
 def _compare_contents(
@@ -234,7 +281,7 @@ def _compare_contents(
     cause = to_printable(", and ".join(f"{old} is now {new}" for old, new in pairs))
     advice = (
         "A `json` attribute keeps the names of each writer schema. To have one name in all versions, declare the inner"
-        " field as an attribute of its own."
+        " field as an attribute of its own, and query that instead."
     )
     finding = _Finding(WarningCode.EVOLVED_CONTENTS, "contains earlier names of fields or enum symbols", cause, advice)
     return _make_warning(topic, schema, column, [*renames], finding, len(roots))
@@ -252,6 +299,7 @@ def _make_warning(
         total=total,
         cause=finding.cause,
         command=finding.command,
+        affects_result=finding.affects_result,
         message=f"Attribute {column!r} {finding.state} in the records of topic {topic} that were written with"
         f" {_format_schemas(affected)}: {finding.cause}. {finding.advice}",
     )

@@ -34,18 +34,24 @@ REPORTS: Final[Mapping[Fault, tuple[WarningCode, str]]] = {
 
 _RAW: Final = "Read such records from _value, or limit _ts to a range without them."
 _ADVICE: Final = {
-    Fault.MISTYPED: "No similar type reads all of the values, so correct the producer.",
-    Fault.UNREADABLE: f"All fields of such a value are null, so correct the producer. {_RAW}",
-    Fault.MULTILINE: f"Only the first point is an event, so make the producer send one point per record. {_RAW}",
-    Fault.PARENT: f"No path reads all of the values, so correct the producer. {_RAW}",
-    Fault.ENVELOPE: "To read all records, use the field with and without `payload.` in coalesce().",
+    Fault.MISTYPED: f"No similar type reads all of the values. {_RAW}",
+    Fault.UNREADABLE: f"All fields of such a value are null. {_RAW}",
+    Fault.MULTILINE: f"Only the first point is an event, so a producer must send one point per record. {_RAW}",
+    Fault.PARENT: f"No path reads all of the values. {_RAW}",
+    Fault.ENVELOPE: "To read all records, use the field with and without `payload.` in SQL's coalesce().",
     Fault.WRONG_UNIT: "If the records use different units, declare it as `double`, and convert it in the query.",
-    Fault.NARROW: "Declare it as `double`.",
+    Fault.NARROW: "To read all records, declare it as `double`, or as `string` if it is an identifier.",
 }
 
 
 def name_subject(name: str) -> str:
     return f"Attribute {name!r}" if name else "The value"
+
+
+def quote_column(name: str) -> str:
+    """Quote a column's name for SQL, in which it may be a keyword."""
+    escaped = name.replace('"', '""')
+    return f'"{escaped}"'
 
 
 def list_columns(schema: Schema, name: str) -> list[str]:
@@ -96,17 +102,19 @@ def advise(schema: Schema, key: str, command: str | None) -> str:
         return f"{_ADVICE[fault]} First run: {command}" if is_second else f"To fix this, run: {command}"
     for other in [one for one in list_decoded(schema) if one != name and fault is Fault.MISTYPED]:
         field = schema.field(other)
-        if field.path == schema.field(name).path and field.kind is AttributeType.STRING and field.is_lenient:
+        if field.path == schema.field(name).path and field.kind is AttributeType.STRING:
             return f"To read such values as text, use the attribute {other!r}."
     if fault is Fault.MISTYPED and (field := schema.field(name)).kind in NUMBERS:
-        text = Declaration.of(replace(field, kind=AttributeType.STRING, is_lenient=True), field.path).text
+        text = Declaration.of(replace(field, kind=AttributeType.STRING), field.path).text
         return f"{_ADVICE[fault]} To read both text and finite numbers, add an attribute of the type `{text}`."
     return _ADVICE[fault].replace("_value", schema.field(name).path.part) if name else _ADVICE[fault]
 
 
 def choose_name(schema: Schema, path: FieldPath) -> str:
+    """Return a name for a new attribute. SQL ignores case, so it must differ from the others in more than that."""
+    taken = {name.lower() for name in (*schema.members, *schema.attributes)}
     name = path.text
-    while name in schema.members:
+    while name.lower() in taken:
         name += "_2"
     return name
 

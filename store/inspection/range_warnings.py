@@ -1,45 +1,55 @@
-"""Warnings about the faults in the time range that a query reads. They replace those of the sample."""
+"""Warnings about the faults in the time range that a query reads. They replace those of the newest records.
 
-from collections.abc import Collection, Sequence
+A query fails on some of them (`verdicts`), so each message names a remedy for the records that are already stored.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ..decoding.faults import Fault, split_key
+from ..model.field_paths import RecordPart
+from ..model.fields import AttributeType
 from ..model.schema import Schema
 from .attribute_warnings import UNIT_CHANGE_SHARE_MIN
 from .documents import to_printable
-from .fault_reports import REPORTS, advise, diagnose_fault, find_fault_key, list_columns, name_subject
+from .evolution_warnings import EvolutionWarning, add_evolution_warnings
+from .fault_reports import REPORTS, advise, diagnose_fault, find_fault_key, list_columns, name_subject, quote_column
+from .range_findings import Example, MistypedValues, RangeFindings, SampledFault, Suspicions
 from .samples import Sample
+from .spellings import advise_spelling
+from .time_inspector import advise_time
 from .topic_warnings import TopicWarning, format_percent, make_warning
-from .value_counts import list_affected, list_sources
+from .verdicts import CHANGED_PRODUCER_RECORDS_MIN, STRAY_PERCENT_MAX, are_strays
 from .warning_codes import WarningCode
 
 NOT_COUNTED: Final = "their types were not counted when they were stored"
-"""The cause of unchecked records for which a materialized view takes shorter steps."""
 PARTLY_COUNTED: Final = "data format 8 counted only some of their faults"
-"""A materialized view ignores this cause, because it would mark the valid rows from before an upgrade for good."""
+
+# A wider type reads a narrow number, so a cast that made it null would lose a valid value.
+_ACCEPTED_BY_CAST: Final = frozenset(code.text for fault, (code, _) in REPORTS.items() if fault is not Fault.NARROW)
+# No record has two of these faults in one attribute, so their counts can be added.
+_EXCLUSIVE_FAULTS: Final = (Fault.MISTYPED, Fault.PARENT, Fault.ENVELOPE, Fault.WRONG_UNIT)
+_SQL_TYPES: Final = {
+    AttributeType.LONG: "BIGINT",
+    AttributeType.DOUBLE: "DOUBLE",
+    AttributeType.BOOLEAN: "BOOLEAN",
+    AttributeType.STRING: "VARCHAR",
+    AttributeType.JSON: "JSON",
+    AttributeType.TIMESTAMP: "TIMESTAMPTZ",
+}
+_TOO_MANY: Final = (
+    f"At least {CHANGED_PRODUCER_RECORDS_MIN} records and over {STRAY_PERCENT_MAX}% of the range are affected, which"
+    " suggests that a producer has changed."
+)
 
 
-class Example(NamedTuple):
-    """A value with a fault, and the commands that would read it.
+class QueriedRange(NamedTuple):
+    """The range of a topic that a query reads, which has `total` events."""
 
-    `widening` keeps the attribute's other values. `replacement` may not, so it suits only an attribute without any.
-    """
-
-    timestamp_ms: int
-    partition: int
-    offset: int
-    cause: str
-    widening: str | None
-    replacement: str | None
-
-
-class MistypedValues(NamedTuple):
-    """The events that have the fault with this key. Unless `is_complete`, not all events were examined."""
-
-    key: str
-    found_count: int
-    is_complete: bool
-    example: Example | None
+    topic: str
+    schema: Schema | None
+    total: int
+    is_whole_topic: bool = False
 
 
 def explain_examples(topic: str, schema: Schema, key: str, sample: Sample) -> Example:
@@ -51,90 +61,198 @@ def explain_examples(topic: str, schema: Schema, key: str, sample: Sample) -> Ex
     return Example(record.timestamp_ms, partition, record.offset, to_printable(cause), widening, replacement)
 
 
-def merge_warnings(
-    sampled: Sequence[TopicWarning],
-    found: Sequence[MistypedValues],
-    *,
-    topic: str,
-    schema: Schema,
-    columns: Collection[str] | None,
-    total: int,
-) -> list[TopicWarning]:
-    """Return a query's warnings, given those of the sample and what the parts of its `total` events have.
+def list_suspicions(newest: Iterable[TopicWarning], evolved: Iterable[EvolutionWarning]) -> Suspicions:
+    """Return what a query must look for in its range, given the warnings about the newest records and the writers."""
+    lacking = [
+        warning.attribute
+        for warning in newest
+        if warning.code == WarningCode.MISSING_FIELD.text and warning.command and warning.attribute
+        if warning.count >= UNIT_CHANGE_SHARE_MIN * warning.total
+    ]
+    return Suspicions(lacking, [*{writer for change in evolved for writer in change.affected}])
 
-    Like a sparse attribute, one that may well have no mistyped value concerns only queries that name it.
-    """
+
+def merge_warnings(
+    queried: QueriedRange,
+    found: RangeFindings,
+    newest: Sequence[TopicWarning] = (),
+    evolved: Sequence[EvolutionWarning] = (),
+) -> list[TopicWarning]:
+    """Return a query's warnings. Those about the `newest` records and the `evolved` writers need proof in its range."""
+    warnings = [*_warn_of_counted(queried, found.counted, newest), *_warn_of_sampled(queried, found.sampled)]
+    reported = {(warning.problem, warning.attribute) for warning in warnings}
+    unreported = [warning for warning in newest if (warning.problem, warning.attribute) not in reported]
+    warnings += [warning.to_advice() for warning in unreported if _is_advice_for_any_range(warning)]
+    warnings.sort(key=lambda warning: warning.attribute is not None)
+
+    if not queried.is_whole_topic:
+        evolved = [change for change in evolved if not change.affected.isdisjoint(found.writers)]
+    return add_evolution_warnings(warnings, evolved)
+
+
+def omit_accepted(
+    warnings: Iterable[TopicWarning], topic: str, used: Collection[str] | None, cast_only: Collection[str]
+) -> list[TopicWarning]:
+    """Omit the warnings about the faulty values of columns that a statement uses only as the operand of TRY_CAST."""
+
+    def is_accepted(warning: TopicWarning) -> bool:
+        if used is None or warning.topic != topic or warning.code not in _ACCEPTED_BY_CAST:
+            return False
+        affected = [column for column in warning.columns if column in used]
+        return bool(affected) and all(column in cast_only for column in affected)
+
+    return [warning for warning in warnings if not is_accepted(warning)]
+
+
+def _is_advice_for_any_range(warning: TopicWarning) -> bool:
+    """Return whether a warning about the newest records is of use to a query whose range does not have its fault."""
+    # Records with a wrong time may belong to the range, although they are stored outside it.
+    if warning.problem == "event_time":
+        return True
+    return warning.code == WarningCode.MISSING_FIELD.text and warning.command is None
+
+
+def _warn_of_counted(
+    queried: QueriedRange, found: Sequence[MistypedValues], newest: Sequence[TopicWarning]
+) -> list[TopicWarning]:
+    schema = queried.schema
+    if schema is None or not found:
+        return []
     by_key: dict[str, list[MistypedValues]] = {}
-    for one in found:
-        by_key.setdefault(one.key, []).append(one)
-    samples = {find_fault_key(one): one for one in sampled}
-    counted: list[TopicWarning] = []
-    unchecked: list[str] = []
+    for part in found:
+        by_key.setdefault(part.key, []).append(part)
+    counts = {key: sum(part.found_count for part in parts) for key, parts in by_key.items()}
+    samples = {find_fault_key(warning): warning for warning in newest}
+
+    warnings: list[TopicWarning] = []
     for key, parts in by_key.items():
-        if any(one.found_count for one in parts):
-            counted.append(_make_warning(topic, schema, parts, total, samples.get(key)))
-        elif key in samples and key not in schema.attributes:
-            counted.append(samples[key])
-        else:
-            unchecked.append(key)
-    if unchecked and columns is not None:
-        names = [key for key in unchecked if key in schema.attributes]
-        cause = NOT_COUNTED if names else PARTLY_COUNTED
-        counted.append(_make_unchecked_warning(topic, schema, names or sorted(list_sources(schema, columns)), cause))
-    others = [one for one in sampled if find_fault_key(one) is None]
-    return sorted([*counted, *others], key=lambda one: one.attribute is not None)
+        example = max((part.example for part in parts if part.example), key=lambda one: one[:3], default=None)
+        other_count = _count_other_faults(schema, key, counts, queried.total)
+        warnings.append(_make_warning(queried, key, counts[key], other_count, example, samples.get(key)))
+    return warnings
+
+
+def _count_other_faults(schema: Schema, key: str, counts: dict[str, int], total: int) -> int:
+    """Count an attribute's other faults if only their sum is too large for strays, and `key` is the most frequent."""
+    name = split_key(key)[1]
+    own_keys = [fault + name for fault in _EXCLUSIVE_FAULTS if fault + name in counts]
+    if key not in own_keys or key != max(own_keys, key=counts.__getitem__):
+        return 0
+    kinds = [counts[own] for own in own_keys]
+    if schema.field(name).path.part is RecordPart.VALUE:
+        kinds.append(counts.get(Fault.UNREADABLE, 0))
+    is_split = are_strays(max(kinds), total) and not are_strays(sum(kinds), total)
+    return sum(kinds) - counts[key] if is_split else 0
 
 
 def _make_warning(
-    topic: str, schema: Schema, parts: Sequence[MistypedValues], total: int, sampled: TopicWarning | None
+    queried: QueriedRange, key: str, count: int, other_count: int, example: Example | None, newest: TopicWarning | None
 ) -> TopicWarning:
-    (fault, name), count = split_key(key := parts[0].key), sum(one.found_count for one in parts)
+    schema = queried.schema
+    assert schema is not None, "Only attributes have faults."
+    fault, name = split_key(key)
     code, state = REPORTS[fault]
-    total = max(total, count)
-    share = f"{count:,} of {total:,} records ({format_percent(count, total)})" if total > 1 else "the only record"
-    bound = "" if all(one.is_complete for one in parts) else "at least "
-    summary = f"{name_subject(name)} {state} in {bound}{share} in the queried range of topic {topic}."
-    example = max((one.example for one in parts if one.example), key=lambda one: one[:3], default=None)
+    total = max(queried.total, count + other_count)
+
+    sentences = [f"{name_subject(name)} {state} in {_format_share(count, total, queried.topic)}."]
+    command = None
     if example is None:
         example = Example(0, -1, -1, "no example was read", None, None)
-        detail, command = "To see an example from the object store, query a shorter time range.", None
+        sentences.append("To see an example from the object store, query a shorter time range.")
     else:
-        command = example.widening
-        # A replacement suits the newest records, but would lose older values that the range shows to be right.
-        if sampled and sampled.command == example.replacement and not (command and fault is Fault.MISTYPED):
-            is_throughout = count / total >= UNIT_CHANGE_SHARE_MIN * sampled.count / sampled.total
-            command = sampled.command if is_throughout or fault is Fault.MISTYPED else command
-        advice = advise(schema, key, command)
-        detail = f"At offset {example.offset} of partition {example.partition}: {example.cause}. {advice}"
+        command = _choose_command(fault, example, count / total, newest)
+        sentences.append(_quote(example))
+    if other_count:
+        sentences.append(f"It has other faults in {other_count:,} more records.")
+    if fault is not Fault.NARROW and not are_strays(count + other_count, total):
+        sentences += [_TOO_MANY, _explain_acceptance(schema, fault, name)]
+    sentences.append(advise(schema, key, command))
     return make_warning(
         code,
-        topic=topic,
+        topic=queried.topic,
         attribute=name or None,
         columns=list_columns(schema, name),
-        count=count,
+        count=count + other_count,
         total=total,
         partition=example.partition,
         offset=example.offset,
         cause=example.cause,
         command=command,
-        message=f"{summary} {detail}",
+        message=" ".join(sentences),
     )
 
 
-def warn_uncounted(topic: str, schema: Schema | None, columns: Collection[str] | None) -> list[TopicWarning]:
-    """Return the warning for a query of these columns whose count has failed."""
-    if schema is None or not (names := sorted(list_sources(schema, columns))):
-        return []
-    return [_make_unchecked_warning(topic, schema, names, "reading them failed, as the node's log explains")]
+def _choose_command(fault: Fault, example: Example, share: float, newest: TopicWarning | None) -> str | None:
+    """Prefer the replacement only if neither the newest records nor the range have values that it would lose."""
+    if newest is None or newest.command != example.replacement:
+        return example.widening
+    if example.widening and fault in {Fault.MISTYPED, Fault.NARROW}:
+        return example.widening
+    is_throughout = share >= UNIT_CHANGE_SHARE_MIN * newest.count / newest.total
+    return example.replacement if is_throughout else example.widening
 
 
-def _make_unchecked_warning(topic: str, schema: Schema, names: Sequence[str], cause: str) -> TopicWarning:
+def _explain_acceptance(schema: Schema, fault: Fault, name: str) -> str:
+    if name:
+        cast = f"write TRY_CAST({quote_column(name)} AS {_SQL_TYPES[schema.field(name).kind]}) for each use of it"
+    else:
+        cast = "write TRY_CAST(attribute AS its type) for each use of an attribute"
+    accepted = "these times as they are read" if fault is Fault.WRONG_UNIT else "the loss of these values"
+    return f"To accept {accepted}, query with SQL, and {cast}, also in place of *."
+
+
+def _warn_of_sampled(queried: QueriedRange, found: Sequence[SampledFault]) -> list[TopicWarning]:
+    groups: dict[tuple[str, str, str], list[SampledFault]] = {}
+    for fault in found:
+        groups.setdefault((fault.code, fault.attribute, fault.detail), []).append(fault)
+    warnings = [_make_sampled_warning(queried, parts) for parts in groups.values()]
+    return [warning for warning in warnings if not _is_rare_time_fault(warning)]
+
+
+def _is_rare_time_fault(warning: TopicWarning) -> bool:
+    return warning.problem == "event_time" and 100 * warning.count <= STRAY_PERCENT_MAX * warning.total
+
+
+def _make_sampled_warning(queried: QueriedRange, parts: Sequence[SampledFault]) -> TopicWarning:
+    fault = max(parts, key=lambda part: (part.estimated_count, part.example[:3]))
+    found_count = sum(part.found_count for part in parts)
+    estimated_count = sum(part.estimated_count for part in parts)
+    # A few sampled records may be the only ones, and must not fail a query by being extrapolated.
+    is_significant = found_count >= CHANGED_PRODUCER_RECORDS_MIN
+    total = max(queried.total, found_count)
+    count = min(estimated_count, total) if is_significant else found_count
+    bound = "" if estimated_count == found_count else "about " if is_significant else "at least "
+    share = bound + _format_share(count, total, queried.topic)
+
+    code = WarningCode[fault.code.upper()]
+    is_throughout = count >= UNIT_CHANGE_SHARE_MIN * total
+    if code is WarningCode.MISSING_FIELD:
+        assert queried.schema is not None, "Only attributes have other spellings."
+        subject = f"{name_subject(fault.attribute)} is missing"
+        columns = list_columns(queried.schema, fault.attribute)
+        command, advice = advise_spelling(queried.schema, fault, may_replace=is_throughout and queried.is_whole_topic)
+    else:
+        subject, columns = fault.detail, []
+        command, advice = advise_time(fault, may_replace=is_throughout)
     return make_warning(
-        WarningCode.UNCHECKED_VALUES,
-        topic=topic,
-        columns=list_affected(schema, names),
-        cause=cause,
-        message=f"Some records in the queried range of topic {topic} have not been checked for unusable values"
-        f" in {', '.join(map(repr, names))}, because {cause}. Such values would be null. A later query gets further,"
-        " but checks records in the object store only if it has a shorter time range.",
+        code,
+        topic=queried.topic,
+        attribute=fault.attribute or None,
+        columns=columns,
+        count=count,
+        total=total,
+        partition=fault.example.partition,
+        offset=fault.example.offset,
+        cause=fault.example.cause,
+        command=command,
+        message=f"{subject} in {share}. {_quote(fault.example)} {advice}",
     )
+
+
+def _format_share(count: int, total: int, topic: str) -> str:
+    share = f"{count:,} of {total:,} records ({format_percent(count, total)})" if total > 1 else "the only record"
+    return f"{share} in the queried range of topic {topic}"
+
+
+def _quote(example: Example) -> str:
+    return f"At offset {example.offset} of partition {example.partition}: {example.cause}."

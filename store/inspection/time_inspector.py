@@ -1,6 +1,6 @@
 """Examines a field as a source of event time: its format, its disorder, and the records that have no usable time."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import numpy as np
@@ -14,6 +14,7 @@ from .causes import CauseKind, diagnose
 from .documents import as_number, parse_number, show_value, to_printable
 from .fix_commands import POINT_TIME, choose_time_format, copy_command, topics_command
 from .proposal import propose_time
+from .range_findings import Example, SampledFault
 from .samples import Sample
 from .time_survey import TimeSurvey
 from .topic_warnings import TopicWarning, format_share, make_warning
@@ -26,7 +27,7 @@ INFERRED_RECORDS_MAX: Final = 200
 IN_ORDER_SHARE: Final = 0.999
 LATENESS_STEPS_MS: Final = (2_000, 5_000, 10_000, 30_000, 60_000, 120_000, 300_000, 600_000, 1_800_000)
 HOUR_MS: Final = 3_600_000
-_MISTIMED: Final = "the timestamp is"
+_BORROWED: Final = "Such records get the time of a neighbouring record, or keep their own timestamp."
 
 
 class TimeInspector:
@@ -59,58 +60,85 @@ class TimeInspector:
         )
 
     def find_warning(self, topic: str) -> TopicWarning | None:
-        """Return a warning if over 1% of the records have no usable time, another unit or another timestamp."""
-        total, is_faulty = int(self._has_value.sum()), self._has_value & ~self._is_usable
-        subject = f"The event time {self._path.text} is unusable"
-        effect = " Such records get the time of a neighbouring record, or keep their own timestamp."
-        if self._format is not None:
-            detected = self._detect_times()
-            is_misread = self._has_value & (detected >= 0) & (detected != self._times)
-            if is_misread.sum() > max(UNUSABLE_SHARE_MAX * total, is_faulty.sum()):
-                is_faulty, effect = is_misread, ""
-                subject = f"The event time {self._path.text} seems to have the wrong unit"
-        if (count := int(is_faulty.sum())) <= UNUSABLE_SHARE_MAX * total:
-            return self._find_mistimed_warning(topic, total)
-        row, cause, options = self._diagnose(is_faulty, is_all=count == total)
-        partition, record = self._sample.records[row]
-        command = topics_command("alter", topic, options) if options else None
+        """Return a warning if over 1% of the newest records have no usable time, another unit or another timestamp."""
+        total = int(self._has_value.sum())
+        subject, is_faulty = self._find_unusable()
+        count = int(is_faulty.sum())
+        if count > UNUSABLE_SHARE_MAX * total:
+            code = WarningCode.UNUSABLE_EVENT_TIME
+            row, cause, options = self._diagnose(is_faulty, is_all=count == total)
+            example = self._make_example(row, cause)
+            command = topics_command("alter", topic, options) if options else None
+            advice = _BORROWED if command is None else f"To fix this for new records, run: {command}"
+        else:
+            fault = self._find_mistimed(topic)
+            if fault is None:
+                return None
+            code, subject, count = WarningCode.DIFFERENT_EVENT_TIME, fault.detail, fault.found_count
+            example = fault.example
+            command, advice = advise_time(fault, may_replace=False)
         return make_warning(
-            WarningCode.UNUSABLE_EVENT_TIME,
+            code,
             topic=topic,
             count=count,
             total=total,
-            partition=partition,
-            offset=record.offset,
-            cause=to_printable(cause),
+            partition=example.partition,
+            offset=example.offset,
+            cause=example.cause,
             command=command,
-            message=f"{subject} in {format_share(count, total)} of topic {topic}. At offset {record.offset} of"
-            f" partition {partition}: {to_printable(cause)}.{effect}"
-            + ("" if command is None else f" To fix this for new records, run: {command}"),
+            message=f"{subject} in {format_share(count, total)} of topic {topic}. At offset {example.offset} of"
+            f" partition {example.partition}: {example.cause}. {advice}",
         )
 
-    def _find_mistimed_warning(self, topic: str, total: int) -> TopicWarning | None:
-        """Report records that were stored before the topic had its present path or format."""
-        rows: list[int] = np.flatnonzero(self._is_usable & self._sample.find_mistimed(self._times)).tolist()
-        if len(rows) <= UNUSABLE_SHARE_MAX * total:
+    def list_faults(self, topic: str) -> list[SampledFault]:
+        """Return the faults that over 1% of the records have. Their commands copy the topic with the right times."""
+        mistimed = self._find_mistimed(topic)
+        faults = [] if mistimed is None else [mistimed]
+        total = int(self._has_value.sum())
+        subject, is_faulty = self._find_unusable()
+        count = int(is_faulty.sum())
+        if count <= UNUSABLE_SHARE_MAX * total:
+            return faults
+
+        row, cause, options = self._diagnose(is_faulty, is_all=False)
+        widening = _make_copy_command(topic, options)
+        replacement = None
+        if count == total:
+            row, cause, options = self._diagnose(is_faulty, is_all=True)
+            replacement = _make_copy_command(topic, options)
+        example = self._make_example(row, cause, widening, replacement)
+        return [*faults, SampledFault(WarningCode.UNUSABLE_EVENT_TIME.text, "", subject, count, count, example)]
+
+    def _find_unusable(self) -> tuple[str, BoolArray]:
+        """Return the records whose time is unusable or in another unit, after the words that describe them."""
+        is_unusable = self._has_value & ~self._is_usable
+        if self._format is not None:
+            detected = self._detect_times()
+            is_misread = self._has_value & (detected >= 0) & (detected != self._times)
+            if is_misread.sum() > max(UNUSABLE_SHARE_MAX * self._has_value.sum(), is_unusable.sum()):
+                return f"The event time {self._path.text} seems to have the wrong unit", is_misread
+        return f"The event time {self._path.text} is unusable", is_unusable
+
+    def _find_mistimed(self, topic: str) -> SampledFault | None:
+        """Count the records that were stored before the topic had its present path or format."""
+        is_mistimed = self._is_usable & self._sample.find_mistimed(self._times)
+        # A copy with the present format would store wrong times for the records that it misreads.
+        is_mistimed &= ~self._find_unusable()[1]
+        rows: list[int] = np.flatnonzero(is_mistimed).tolist()
+        if len(rows) <= UNUSABLE_SHARE_MAX * self._has_value.sum():
             return None
         row, path = rows[-1], self._path.text
-        partition, record = self._sample.records[row]
-        stored, actual = (np.datetime64(int(one), "ms") for one in (record.timestamp_ms, self._times[row]))
-        cause = to_printable(f"{_MISTIMED} {stored}Z, but {path} is {actual}Z")
+        stored, actual = (np.datetime64(int(one), "ms") for one in (self._timestamps[row], self._times[row]))
         command = copy_command(topic, path, None if self._format is None else self._format.value)
-        return make_warning(
-            WarningCode.DIFFERENT_EVENT_TIME,
-            topic=topic,
-            count=len(rows),
-            total=total,
-            partition=partition,
-            offset=record.offset,
-            cause=cause,
-            command=command,
-            message=f"The stored timestamp differs from the event time {path} in {format_share(len(rows), total)} of"
-            f" topic {topic}. At offset {record.offset} of partition {partition}: {cause}. Stored records keep their"
-            f" timestamps. To copy them to a new topic with the right times, run: {command}",
-        )
+        example = self._make_example(row, f"the timestamp is {stored}Z, but {path} is {actual}Z", command)
+        subject = f"The stored timestamp differs from the event time {path}"
+        return SampledFault(WarningCode.DIFFERENT_EVENT_TIME.text, "", subject, len(rows), len(rows), example)
+
+    def _make_example(
+        self, row: int, cause: str, widening: str | None = None, replacement: str | None = None
+    ) -> Example:
+        partition, record = self._sample.records[row]
+        return Example(record.timestamp_ms, partition, record.offset, to_printable(cause), widening, replacement)
 
     def _suggest_path(self, cause: str) -> tuple[str, list[str]]:
         """Extend a cause with the field that `topics propose` would choose, and return the options that select it."""
@@ -138,7 +166,7 @@ class TimeInspector:
         rows: list[int] = np.flatnonzero(is_faulty)[-EXAMPLES_MAX:][::-1].tolist()
         row, value = rows[0], self._find_value(rows[0])
         if value is None or not isinstance(value, str | int | float):
-            field = Field(AttributeType.TIMESTAMP, self._path, TimeUnit.ms, is_lenient=True)
+            field = Field(AttributeType.TIMESTAMP, self._path, TimeUnit.ms)
             documents = [self._sample.read_for(one, self._path) for one in rows]
             index, cause = diagnose(field, documents, has_values=not is_all)
             fix = cause.fix if is_all and cause.kind is not CauseKind.WRONG_UNIT else None
@@ -172,12 +200,30 @@ class TimeInspector:
         return self._path.find(self._sample.read_for(row, self._path))
 
 
+def advise_time(fault: SampledFault, *, may_replace: bool) -> tuple[str | None, str]:
+    """Return the command and the remedy for stored records. With `may_replace`, nearly all of them have the fault."""
+    command = (fault.example.replacement if may_replace else None) or fault.example.widening
+    if command is None:
+        return None, _BORROWED
+    advice = "Stored records keep their timestamps, so limit _ts to a range without them, or query a copy."
+    if fault.code == WarningCode.UNUSABLE_EVENT_TIME.text:
+        advice += " For new records, pass the same time options to `topics alter`."
+    return command, f"{advice} To copy the records to a new topic with the right times, run: {command}"
+
+
+def _make_copy_command(topic: str, options: Sequence[str]) -> str | None:
+    """Return the command that copies a topic with these options of `topics alter`, if there are any."""
+    values = dict(zip(options[::2], options[1::2], strict=True))
+    # Without a format, the copy would inherit the one that the topic has.
+    return copy_command(topic, values["--time"], values.get("--time-format", "auto")) if values else None
+
+
 def omit_mistimed(warnings: Iterable[TopicWarning]) -> list[TopicWarning]:
     """Omit the warning about records from before the time setting, for a query that does not use their timestamps.
 
     The other warnings about the event time become advice.
     """
-    kept = [one for one in warnings if one.problem != "event_time" or not one.cause.startswith(_MISTIMED)]
+    kept = [one for one in warnings if one.code != WarningCode.DIFFERENT_EVENT_TIME.text]
     return [one.to_advice() if one.problem == "event_time" else one for one in kept]
 
 

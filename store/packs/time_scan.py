@@ -261,20 +261,26 @@ class PackSource:
     def read_parts(self) -> PartsReader:
         return self._reader.read_parts
 
-    def identify_pieces(self, span: TimeRange) -> list[tuple[int, tuple[int, ...]]]:
-        """Return the number of each piece that overlaps `span`, and a value that changes if it may gain events."""
-        pieces = self._pieces
-        rows = np.flatnonzero(pieces.overlaps(span))
-        bounds = zip(rows.tolist(), pieces.first_offsets[rows].tolist(), pieces.end_offsets[rows].tolist(), strict=True)
-        sealed = self._cut, self._sealed_ms
-        return [(row, (first, end, *(sealed if first < self._cut else ()))) for row, first, end in bounds]
+    def identify_pieces(self, span: TimeRange) -> list[tuple[int, Hashable]]:
+        """Return the number of each piece that overlaps `span`, and a value that changes if its events may."""
+        rows: list[int] = np.flatnonzero(self._pieces.overlaps(span)).tolist()
+        return [(row, self._identify(self._pieces, row)) for row in rows]
 
-    def find_mistyped(self, row: int, decoder: AttributeDecoder) -> tuple[int, dict[str, Block]]:
-        """Return the number of a piece's events, and those with a fault by its key."""
+    def _identify(self, pieces: Pieces, row: int) -> Hashable:
+        first, end = pieces.first_offsets.item(row), pieces.end_offsets.item(row)
+        sealed = (self._cut, self._sealed_ms) if first < self._cut else None
+        return self.partition, first, end, pieces.counts.item(row), sealed, self._reader.find_version(first)
+
+    def decode_piece(self, row: int, decoder: AttributeDecoder | None) -> Block:
+        """Return all events of a piece of `identify_pieces`, also those outside the requested range."""
+        return self._read(self._pieces, row, decoder)[0]
+
+    def find_mistyped(self, row: int, decoder: AttributeDecoder) -> dict[str, Block]:
+        """Return the events of a piece that have a fault, by its key."""
         block, _ = self._read(self._pieces, row, decoder, wants_masks=True)
         keys = Block(block.timestamps, block.partitions, block.offsets)
         masks = {name: one.values.astype(np.bool_, copy=False) for name, one in block.columns.items()}
-        return len(block), {name: take_rows(keys, mask) for name, mask in masks.items() if mask.any()}
+        return {name: take_rows(keys, mask) for name, mask in masks.items() if mask.any()}
 
     @cached_property
     def _pieces(self) -> Pieces:
@@ -349,8 +355,7 @@ class PackSource:
         """Return a piece's events, and its batches if they were read. With `wants_masks`, the columns mark faults."""
         first, end, key = pieces.first_offsets.item(row), pieces.end_offsets.item(row), None
         if (cache := self._cache if decoder is None and not wants_batches else None) is not None:
-            sealed = (self._cut, self._sealed_ms) if first < self._cut else None
-            key = self.partition, first, end, pieces.counts.item(row), sealed, self._reader.find_version(first)
+            key = self._identify(pieces, row)
             if (cached := cache.get_many([key])[0]) is not None:
                 times, offsets = map(NarrowColumn.widen_cells, cached)
                 return Block(times, repeat_partition(self.partition, len(times)), offsets), ()

@@ -18,8 +18,10 @@ from ..decoding.attributes import AttributeDecoder
 from ..decoding.faults import VALUE_FAULTS, Fault, split_key
 from ..decoding.schema_cache import SchemaCache
 from ..encoding.arrow_buffers import from_numpy, to_numpy
-from ..inspection.range_warnings import MistypedValues, explain_examples
+from ..inspection.range_findings import MistypedValues, RangeFindings, SampledFault
+from ..inspection.range_warnings import explain_examples
 from ..inspection.samples import Sample, SampledRecord
+from ..inspection.spellings import find_spellings
 from ..model.block_merge import slice_block, take_rows
 from ..model.blocks import Block
 from ..model.events import TimeRange
@@ -29,6 +31,9 @@ from ..runs.run_records import RunRecords
 from .latest_source import LatestSource
 from .mistyped_counter import EXAMPLES_MAX
 from .payloads import fetch_pieces
+from .range_samples import spread
+
+SAMPLED_NULLS_MAX: Final = 512
 
 _FAULT_BITS: Final = {fault: 1 << number for number, fault in enumerate(Fault)}
 _NULL_BIT: Final = 1 << len(Fault)
@@ -37,10 +42,9 @@ Marks = NDArray[np.uint8]
 
 
 class RowFaults(NamedTuple):
-    """The faults that `row_count` rows have, and the examined columns that are null in some of them."""
+    """The faults that `row_count` rows have."""
 
-    found: Sequence[MistypedValues]
-    null_columns: frozenset[str]
+    found: RangeFindings
     row_count: int
 
 
@@ -65,9 +69,9 @@ class LatestFaultCounter:
         self._registered = registered
 
     def count(self, topic: str, keys: Mapping[str, str], nullable: Collection[str]) -> RowFaults | None:
-        """Count the faults of `map_fault_keys`, and look for nulls. Return None if a row cannot be examined."""
+        """Count the faults of `map_fault_keys` and the other spellings of some columns. None means that it failed."""
         if not len(self._events):
-            return RowFaults((), frozenset(), 0)
+            return RowFaults(RangeFindings(), 0)
         columns = sorted({*keys.values(), *nullable})
         read = partial(self._read_marks, columns)
         try:
@@ -79,17 +83,29 @@ class LatestFaultCounter:
                 if len(rows):
                     example = explain_examples(topic, self._schema, key, self._read_sample(rows[-EXAMPLES_MAX:]))
                     found.append(MistypedValues(key, len(rows), is_complete=True, example=example))
+            spellings: list[SampledFault] = []
+            for column in nullable:
+                rows = np.flatnonzero(marks[column] & _NULL_BIT)
+                spellings += self._find_spellings(topic, column, rows)
         except _UndecodedError, OverflowError:
             return None
-        null_columns = frozenset(column for column in nullable if (marks[column] & _NULL_BIT).any())
-        return RowFaults(found, null_columns, len(self._events))
+        return RowFaults(RangeFindings(found, spellings), len(self._events))
+
+    def _find_spellings(self, topic: str, column: str, null_rows: NDArray[np.intp]) -> list[SampledFault]:
+        if not len(null_rows):
+            return []
+        sample = self._read_sample(null_rows[spread(len(null_rows), SAMPLED_NULLS_MAX)])
+        weight = len(null_rows) / len(sample)
+        is_lacking = len(null_rows) == len(self._events)
+        faults = find_spellings(topic, self._schema, column, sample, is_lacking=is_lacking)
+        return [fault._replace(estimated_count=round(fault.found_count * weight)) for fault in faults]
 
     def _read_marks(self, columns: Sequence[str], at: slice) -> dict[str, Marks]:
         schema = self._schema
         settings = schema.reads_header_ids, schema.reads_lines, len(self._registered.kinds)
         entries = [_MarksEntry(column, (schema.field(column), settings)) for column in columns]
         arrays = self._source.read_columns(slice_block(self._events, at.start, at.stop), entries, self._decode_marks)
-        return {column: to_numpy(array) for column, array in zip(columns, arrays, strict=True)}
+        return {column: to_numpy(array).view(np.uint8) for column, array in zip(columns, arrays, strict=True)}
 
     def _decode_marks(self, events: Block, entries: Sequence[_MarksEntry]) -> list[Any]:
         import pyarrow as pa

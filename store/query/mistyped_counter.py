@@ -7,14 +7,14 @@ only where that does not suffice:
 - for attributes that were declared or changed after a run was written, and
 - in the packs and the log of a topic without a live index.
 
-That work is limited for each query, begins with the newest source, and is cached. A later query therefore gets further.
-A run in the object store is read only if the range cuts it, because its description may otherwise serve the query.
+The count is exact, so that work ends only with the query's deadline. Its results are cached for each row group, piece
+and run, so a query that is repeated continues where the last one stopped.
 """
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 
@@ -23,9 +23,11 @@ from ..decoding.faults import Fault, is_plausible
 from ..decoding.schema_cache import SchemaCache
 from ..index.filtered_source import FilteredSource
 from ..index.time_index import IndexSnapshot, find_rows
-from ..inspection.range_warnings import Example, explain_examples
+from ..inspection.range_findings import Example
+from ..inspection.range_warnings import explain_examples
 from ..inspection.samples import Sample, SampledRecord
 from ..inspection.value_counts import map_fault_keys
+from ..inspection.verdicts import are_strays
 from ..limits.lru_cache import BytesCache
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import slice_block, take_rows
@@ -39,9 +41,6 @@ from ..runs.reader import NO_EVENTS, ROW_NUMBER, RunFile
 from ..runs.schema_evolution import EvolvedRun, StoredRun
 from .planner import covers, intersect
 
-# A query decodes about this many records. Opening a run and using a cached event count towards the limit too.
-RECORDS_MAX: Final = 131_072
-RECORDS_PER_RUN: Final = 512
 INLINE_EVENTS_MAX: Final = 65_536
 EXAMPLES_MAX: Final = 20
 # The estimated memory of a cache entry, of each column in its key, of an event's key, and of an `Example`.
@@ -52,6 +51,7 @@ EXAMPLE_BYTES: Final = 2_048
 
 MistypedCache = BytesCache[Hashable, object]
 EventsByColumn = Mapping[str, Block]
+Counts = Mapping[str, MistypedCount]
 Filters = Sequence[FilteredSource]
 
 _NOT_NULL: Final = (Fault.MULTILINE, Fault.WRONG_UNIT)
@@ -63,10 +63,16 @@ class Tally:
     """The events with one fault. `load_newest` returns some of the newest events, which are in `source`."""
 
     count: int = 0
-    is_complete: bool = True
     last_ms: int = TIMESTAMP_MS_MIN
     source: Source | None = None
     load_newest: Callable[[], Block] = lambda: NO_EVENTS
+
+
+class _Piece(NamedTuple):
+    """A row group, or a piece of a pack or the log. `key` changes with everything that `decode` depends on."""
+
+    key: Hashable
+    decode: Callable[[], EventsByColumn]
 
 
 def select_suspects(sources: Sequence[Source]) -> list[Source]:
@@ -74,15 +80,14 @@ def select_suspects(sources: Sequence[Source]) -> list[Source]:
     return [
         one
         for one in sources
-        if getattr(one, "mistyped", None) != _NOTHING and getattr(_unwrap(one)[0], "mistyped", None) != _NOTHING
+        if getattr(one, "mistyped", None) != _NOTHING and getattr(unwrap_source(one)[0], "mistyped", None) != _NOTHING
     ]
 
 
 class MistypedCounter:
     """Counts the faults of some decoded columns by their keys, within a time range, for one query.
 
-    Its methods block, and raise WouldWaitError and the errors of the sources. `has_advanced` says that the cache has
-    gained a result, and `is_exhausted` that records were left out because of the limit.
+    Its methods block, and raise WouldWaitError and the errors of the sources.
     """
 
     def __init__(
@@ -96,19 +101,16 @@ class MistypedCounter:
     ) -> None:
         self._columns = map_fault_keys(schema, names)
         self.tallies: Final = {key: Tally() for key in self._columns}
-        self.has_advanced = False
-        self.is_exhausted = False
         self._topic_id = topic_id
         self._schema = schema
         self._span = span
         self._registered = registered
         self._cache = cache
-        self._records_left = RECORDS_MAX
         self._definitions: dict[tuple[str, ...], Hashable] = {}
 
     def count(self, sources: Sequence[Source]) -> "MistypedCounter":
         """Add the values of these sources, which are ordered from old to new."""
-        for source, filters in map(_unwrap, reversed(sources)):
+        for source, filters in map(unwrap_source, reversed(sources)):
             if isinstance(source, IndexSnapshot):
                 self._count_indexed(source, filters)
             elif isinstance(source, StoredRun):
@@ -119,7 +121,7 @@ class MistypedCounter:
 
     def explain(self, topic: str, name: str) -> Example | None:
         """Diagnose some of the newest events with a fault, if they can be read."""
-        tally, self._records_left = self.tallies[name], RECORDS_MAX
+        tally = self.tallies[name]
         if tally.source is None or not len(newest := tally.load_newest()):
             return None
         events = take_rows(newest, np.linspace(0, len(newest) - 1, min(EXAMPLES_MAX, len(newest))).astype(np.intp))
@@ -150,34 +152,38 @@ class MistypedCounter:
         file, changed = (run.file, run.decoded_names) if isinstance(run, EvolvedRun) else (run, ())
         if intersect(file.span, self._span).is_empty:
             return
-        may_read = file.is_local or bool(filters) or not covers(self._span, file.span)
         stored = file.description.mistyped
-        totals = {key: one for key, one in (stored or {}).items() if self._columns.get(key, "") not in changed}
         unknown = tuple(
             key
             for key, name in self._columns.items()
             if name in changed
             or (file.mistyped is None and (stored is None or key != name) and self._may_have(file, key))
         )
+        totals = {key: one for key, one in (stored or {}).items() if key in self.tallies and key not in unknown}
         if unknown:
-            key = file.description.sha256, self._define(unknown)
-            if (known := cast("dict[str, MistypedCount] | None", self._cache.get(key))) is not None:
+            cache_key = file.description.sha256, self._define(unknown)
+            known = cast("Counts | None", self._cache.get(cache_key))
+            if known is not None:
                 totals |= known
-            elif (known := self._scan_run(run, unknown, filters, may_read=may_read)) is not None:
-                self._store(key, known, len(unknown) * COLUMN_BYTES + len(known) * ENTRY_BYTES)
+            else:
+                known = self._scan_run(run, unknown, filters)
+                if len(file.groups_in(self._span)) == file.group_count:
+                    self._store_counts(cache_key, known, unknown)
+
         cut: list[str] = []
         for name, total in totals.items():
-            if (tally := self.tallies.get(name)) is None or intersect(total.span, self._span).is_empty:
+            if intersect(total.span, self._span).is_empty:
                 continue
             if filters or not covers(self._span, total.span):
                 cut.append(name)
                 continue
-            tally.count += total.count
-            if may_read and total.last_ms > tally.last_ms:
-                tally.last_ms, tally.source = total.last_ms, file
-                tally.load_newest = partial(self._load_last, file, name, total.last_ms)
+            # The manifest may serve the whole query, which then must not wait for the bucket only to quote a stray.
+            may_be_error = name.startswith(Fault.NARROW) or not are_strays(total.count, file.count)
+            may_read = file.is_local or may_be_error or not covers(self._span, file.span)
+            load_last = partial(self._load_last, file, name, total.last_ms)
+            self._add_total(file, name, total, load_last if may_read else None)
         if cut:
-            self._scan_run(run, tuple(cut), filters, may_read=may_read)
+            self._scan_run(run, tuple(cut), filters)
 
     def _may_have(self, file: RunFile, key: str) -> bool:
         """Return False if the summary of a run rules a fault out."""
@@ -187,13 +193,8 @@ class MistypedCounter:
         known, unit = file.summary(ALL_TIME, [name]).attributes[name], self._schema.field(name).cell_unit
         return bool(known.count) and not is_plausible(int(known.min or 0), int(known.max or 0), unit.per_second)
 
-    def _scan_run(
-        self, run: StoredRun, names: tuple[str, ...], filters: Filters, *, may_read: bool
-    ) -> dict[str, MistypedCount] | None:
-        """Add the values of the row groups in the range. Return the run's counts if no row group was left out."""
-        if not may_read or not self._try_spend(RECORDS_PER_RUN):
-            self._give_up(names)
-            return None
+    def _scan_run(self, run: StoredRun, names: tuple[str, ...], filters: Filters) -> Counts:
+        """Add the values of the row groups in the range, and return the counts of those whole row groups."""
         before_long_work()
         file, changed = (run.file, run.decoded_names) if isinstance(run, EvolvedRun) else (run, ())
         groups = file.groups_in(self._span)
@@ -202,54 +203,78 @@ class MistypedCounter:
         suspects = groups if needs_all else [*file.find_null_groups(columns, groups)]
         totals: dict[str, MistypedCount] = {}
         for group in reversed(suspects):
-            if (found := self._read_group(file, group, names)) is None:
-                self._give_up(names)
-                return None
-            self._add_events(file, found, filters)
-            for name, events in found.items():
-                add_mistyped(totals, name, events.timestamps)
-        return totals if len(groups) == file.group_count else None
+            for name, total in self._add_piece(file, self._open_group(file, group, names), names, filters).items():
+                later = totals.get(name) or MistypedCount(0, total.first_ms, total.last_ms)
+                totals[name] = MistypedCount(total.count + later.count, total.first_ms, later.last_ms)
+        return totals
 
     def _load_last(self, file: RunFile, name: str, last_ms: int) -> Block:
         for group in reversed(file.groups_in(TimeRange(first_ms=last_ms, end_ms=last_ms + 1))):
-            if found := self._read_group(file, group, (name,)):
+            found = self._load_events(self._open_group(file, group, (name,)))
+            if found:
                 return found[name]
         return NO_EVENTS
 
-    def _read_group(self, file: RunFile, group: int, names: tuple[str, ...]) -> EventsByColumn | None:
-        """Return the mistyped events of a row group, or None if the query may not examine further records."""
-        key = file.description.sha256, group, self._define(names)
-        if (found := cast("EventsByColumn | None", self._cache.get(key))) is not None:
-            return found if not found or self._try_spend(_count_events(found)) else None
-        before_long_work()
-        if not self._try_spend(file.group_extent(group)[2]):
-            return None
-        block = file.read_row_group(group, [ROW_NUMBER])
-        records = file.record_parts(block.columns[ROW_NUMBER].values.astype(np.int64, copy=False))
-        keys = Block(block.timestamps, block.partitions, block.offsets)
-        masks = self._make_decoder(names).decode_parts(records).faults
-        found = {name: take_rows(keys, mask) for name, mask in masks.items() if name in names and mask.any()}
-        self._store(key, found, len(names) * COLUMN_BYTES + _count_events(found) * EVENT_BYTES)
-        return found
+    def _open_group(self, file: RunFile, group: int, names: tuple[str, ...]) -> _Piece:
+        def decode() -> EventsByColumn:
+            block = file.read_row_group(group, [ROW_NUMBER])
+            records = file.record_parts(block.columns[ROW_NUMBER].values.astype(np.int64, copy=False))
+            keys = Block(block.timestamps, block.partitions, block.offsets)
+            masks = self._make_decoder(names).decode_parts(records).faults
+            return {name: take_rows(keys, mask) for name, mask in masks.items() if name in names and mask.any()}
+
+        return _Piece((file.description.sha256, group, self._define(names)), decode)
 
     def _count_pieces(self, source: PackSource, filters: Filters) -> None:
-        """Cache only that a piece has no mistyped value, because compaction and erasure may remove one at any time."""
         before_long_work()
         names = tuple(self.tallies)
+
+        def decode(row: int) -> EventsByColumn:
+            found = source.find_mistyped(row, self._make_decoder(names))
+            return {key: events for key, events in found.items() if key in names}
+
         for row, identity in reversed(source.identify_pieces(self._span)):
-            key = self._topic_id, source.partition, identity, self._define(names)
-            if self._cache.get(key) is not None:
-                continue
-            if not self._try_spend(0):
-                self._give_up(names)
-                return
+            key = self._topic_id, identity, self._define(names)
+            self._add_piece(source, _Piece(key, partial(decode, row)), names, filters)
+
+    def _add_piece(self, source: Source, piece: _Piece, names: Sequence[str], filters: Filters) -> Counts:
+        """Add the faults of a piece that the query sees, and return the counts of the whole piece.
+
+        The counts are cached apart from the events, because those of a changed producer would not fit into the cache.
+        """
+        events: EventsByColumn | None = None
+        counts = cast("Counts | None", self._cache.get(piece.key))
+        if counts is None:
+            events = self._load_events(piece)
+            counts = dict[str, MistypedCount]()
+            for name, block in events.items():
+                add_mistyped(counts, name, block.timestamps)
+            self._store_counts(piece.key, counts, names)
+
+        for name, total in counts.items():
+            if not filters and covers(self._span, total.span):
+                self._add_total(source, name, total, lambda name=name: self._load_events(piece).get(name, NO_EVENTS))
+            elif not intersect(total.span, self._span).is_empty:
+                if events is None:
+                    events = self._load_events(piece)
+                self._add_events(source, {name: events.get(name, NO_EVENTS)}, filters)
+        return counts
+
+    def _load_events(self, piece: _Piece) -> EventsByColumn:
+        key = piece.key, "events"
+        events = cast("EventsByColumn | None", self._cache.get(key))
+        if events is None:
             before_long_work()
-            record_count, found = source.find_mistyped(row, self._make_decoder(names))
-            self._records_left -= record_count
-            if found := {key: one for key, one in found.items() if key in self.tallies}:
-                self._add_events(source, found, filters)
-            else:
-                self._store(key, found, len(names) * COLUMN_BYTES)
+            events = piece.decode()
+            if events:
+                self._cache.put(key, events, ENTRY_BYTES + sum(map(len, events.values())) * EVENT_BYTES)
+        return events
+
+    def _add_total(self, source: Source, name: str, total: MistypedCount, load: Callable[[], Block] | None) -> None:
+        tally = self.tallies[name]
+        tally.count += total.count
+        if load is not None and total.last_ms > tally.last_ms:
+            tally.last_ms, tally.source, tally.load_newest = total.last_ms, source, load
 
     def _add_events(self, source: Source, found: EventsByColumn, filters: Filters) -> None:
         for name, block in found.items():
@@ -260,20 +285,8 @@ class MistypedCounter:
             if len(events) and (last_ms := int(events.timestamps[-1])) > tally.last_ms:
                 tally.last_ms, tally.source, tally.load_newest = last_ms, source, lambda events=events: events
 
-    def _try_spend(self, record_count: int) -> bool:
-        if self._records_left <= 0:
-            self.is_exhausted = True
-            return False
-        self._records_left -= record_count
-        return True
-
-    def _give_up(self, names: Iterable[str]) -> None:
-        for name in names:
-            self.tallies[name].is_complete = False
-
-    def _store(self, key: Hashable, value: object, size_bytes: int) -> None:
-        self._cache.put(key, value, ENTRY_BYTES + size_bytes)
-        self.has_advanced = True
+    def _store_counts(self, key: Hashable, counts: Counts, names: Sequence[str]) -> None:
+        self._cache.put(key, counts, len(names) * COLUMN_BYTES + (1 + len(counts)) * ENTRY_BYTES)
 
     def _make_decoder(self, names: Sequence[str]) -> AttributeDecoder:
         schema = self._schema.only({self._columns[key] for key in names}) or self._schema
@@ -292,13 +305,10 @@ class MistypedCounter:
         return found
 
 
-def _unwrap(source: Source) -> tuple[Source, Filters]:
+def unwrap_source(source: Source) -> tuple[Source, Filters]:
+    """Return the source inside all filters, and those filters."""
     filters: list[FilteredSource] = []
     while isinstance(source, FilteredSource):
         filters.append(source)
         source = source.unfiltered
     return source, filters
-
-
-def _count_events(found: EventsByColumn) -> int:
-    return sum(map(len, found.values()))

@@ -8,11 +8,13 @@ so a column counts as used when in doubt:
 - A star uses all of its columns if the rows of its query are *read whole*: if they are the statement's result, are
   compared, are read by position or under other names, or are used as a value.
 - Syntax that chooses columns in any other way uses all columns of all tables.
+
+TRY_CAST accepts the faulty values of its operand, so the columns that have any other use are found in the same way.
 """
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -36,8 +38,40 @@ def add_used_columns(statement: Statement, binding: Binding) -> Statement:
     """Return a statement with the columns that it may use. No pass may have changed it yet."""
     nodes = [node for node in walk(statement.tree) if "type" in node]
     if not binding.queries or _has_untraced_syntax(nodes, statement, binding):
-        return replace(statement, columns=None, table_columns={})
+        return replace(statement, columns=None, table_columns={}, uncast_columns=None)
 
+    columns, table_columns = _find_used_columns(nodes, statement, binding)
+    operands = [get_node(node, "child") for node in nodes if node.get("class") == "CAST" and node.get("try_cast")]
+    cast_ids = {id(operand) for operand in operands if _is_plain_column(operand, binding)}
+    uncast_columns = None
+    if cast_ids:
+        uncast_nodes = [node for node in nodes if id(node) not in cast_ids]
+        _, uncast_columns = _find_used_columns(uncast_nodes, statement, binding)
+    return replace(statement, columns=columns, table_columns=table_columns, uncast_columns=uncast_columns)
+
+
+def list_cast_only(statement: Statement, topic: str, attributes: Iterable[str]) -> frozenset[str]:
+    """Return those of a topic's used attributes that a statement uses only as the operand of TRY_CAST."""
+    if statement.uncast_columns is None:
+        return frozenset()
+    cast_only = frozenset(attributes)
+    for table, table_topic in statement.tables.items():
+        uncast = statement.uncast_columns.get(table) if table_topic == topic else frozenset[str]()
+        if uncast is None:
+            return frozenset()
+        cast_only = frozenset(name for name in cast_only if name.lower() not in uncast)
+    return cast_only
+
+
+def _is_plain_column(expression: Json, binding: Binding) -> bool:
+    """Return whether an expression is a whole column, and not a member of one."""
+    return expression.get("class") == "COLUMN_REF" and id(expression) not in binding.receivers
+
+
+def _find_used_columns(
+    nodes: Sequence[Json], statement: Statement, binding: Binding
+) -> tuple[frozenset[str] | None, dict[str, frozenset[str] | None]]:
+    """Return the columns that these nodes of a statement use, for all tables together and for each."""
     shared_names, own_names = _list_spelled_names(nodes, binding)
     # `t` and `T` are one table for DuckDB, so they share their columns.
     by_table: dict[str, frozenset[str] | None] = {
@@ -55,7 +89,7 @@ def add_used_columns(statement: Statement, binding: Binding) -> Statement:
     name_sets = [names for names in table_columns.values() if names is not None]
     uses_whole_table = len(name_sets) < len(table_columns)
     columns = None if uses_whole_table else frozenset(shared_names.union(*name_sets))
-    return replace(statement, columns=columns, table_columns=table_columns)
+    return columns, table_columns
 
 
 def _has_untraced_syntax(nodes: Sequence[Json], statement: Statement, binding: Binding) -> bool:

@@ -123,6 +123,8 @@ class Statement:
     """
     table_columns: Mapping[str, frozenset[str] | None] = field(default_factory=dict[str, frozenset[str] | None])
     """The same for each name in `tables`. Of a table that is missing here, the statement may use all columns."""
+    uncast_columns: Mapping[str, frozenset[str] | None] | None = None
+    """Like `table_columns`, but without the uses as the operand of TRY_CAST. It is None if there are no such uses."""
     has_window_tables: bool = False
     """Whether the text calls `tumble` or `hop`."""
 

@@ -15,6 +15,7 @@ from store.model.queries import RECORD_COLUMNS
 from store.model.schema import AttributeType, Schema
 from store.query.planner import PlanCounts, ScanPlan
 
+from ..analysis.used_columns import list_cast_only
 from ..binding.bindings import Binding
 from ..binding.result_schema import label_schema, list_parameters
 from ..binding.statement import Path, Statement
@@ -49,6 +50,8 @@ def build_direct_plan(
 
     columns = statement.columns
     attributes = () if topic_schema is None else topic_schema.attributes
+    used = None if columns is None else frozenset(one for one in attributes if one.lower() in columns)
+    topic = statement.tables[select.scope.table]
     layout = build_layout(select)
     if select.has_formulas:
         schema = pa.schema([])
@@ -60,14 +63,15 @@ def build_direct_plan(
         hidden=[(statement.tables[one.table], one) for one in select.scope.binding.hidden],
         layout=layout,
         paths=paths,
-        topic=statement.tables[select.scope.table],
+        topic=topic,
         is_latest=bool(statement.latest),
         is_current=bool(statement.current),
         topic_schema=topic_schema,
         schema=schema,
         is_postgresql=statement.is_postgresql,
         parameters=frozenset(list_parameters(statement.tree)),
-        attributes=None if columns is None else frozenset(one for one in attributes if one.lower() in columns),
+        attributes=used,
+        cast_only=list_cast_only(statement, topic, used or ()),
         reads_attributes=columns is None or not columns <= RECORD_COLUMNS,
         reads_time=columns is None or "_ts" in columns,
     )

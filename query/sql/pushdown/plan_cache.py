@@ -70,6 +70,8 @@ class DirectPlan:
     schema: pa.Schema
     parameters: AbstractSet[str]
     attributes: AbstractSet[str] | None
+    cast_only: AbstractSet[str]
+    """Those of the attributes that the statement uses only as the operand of TRY_CAST."""
     reads_time: bool
     reads_attributes: bool
     is_postgresql: bool = False

@@ -8,7 +8,8 @@ from typing import cast
 
 from sharding.api.node import NodeApi
 from store.inspection.fault_reports import find_fault_key
-from store.inspection.range_warnings import NOT_COUNTED, PARTLY_COUNTED, merge_warnings
+from store.inspection.range_findings import RangeFindings
+from store.inspection.range_warnings import QueriedRange, merge_warnings
 from store.inspection.topic_warnings import TopicWarning
 from store.inspection.value_counts import list_sources, map_fault_keys
 from store.inspection.warning_codes import WarningCode
@@ -41,33 +42,32 @@ async def omit_replaced_faults(
     if not counted and not missing:
         return [*warnings]
 
-    # Replaced faults may have used up the store's limit, so that its count would never become complete.
-    unchecked = [warning for warning in own if warning.cause in {NOT_COUNTED, PARTLY_COUNTED}]
-    if not unchecked:
-        counted_keys = {find_fault_key(warning) for warning in counted}
-        keys = {key: column for key, column in keys.items() if key in counted_keys}
+    counted_keys = {find_fault_key(warning) for warning in counted}
+    keys = {key: column for key, column in keys.items() if key in counted_keys}
+    nullable = {warning.attribute for warning in missing if warning.attribute}
     registered = node.streams.writer_schemas.registered
 
     def count() -> RowFaults | None:
         chosen = latest if latest.add_unprobed is None else latest.add_unprobed()
         counter = LatestFaultCounter(cast("LatestSource", chosen.plan.sources[0]), span, schema, registered)
-        return counter.count(read.topic, keys, missing.keys())
+        return counter.count(read.topic, keys, nullable)
 
     faults = await executor.run(lambda _: count())
     if faults is None:
         return [*warnings]
-    current = merge_warnings(
-        counted, faults.found, topic=read.topic, schema=schema, columns=read.columns, total=faults.row_count
-    )
-    corrected = [warning for column, warning in missing.items() if column not in faults.null_columns]
-    omitted = [*counted, *unchecked, *corrected]
-    return [*(warning for warning in warnings if warning not in omitted), *current]
+    # The current rows must not bring back a spelling that the statement reads, or a field that only resembles one.
+    causes = {warning.cause for warning in missing}
+    spellings = [fault for fault in faults.found.sampled if fault.example.cause in causes]
+    found = RangeFindings(faults.found.counted, spellings)
+    current = merge_warnings(QueriedRange(read.topic, schema, faults.row_count), found, counted)
+    replaced = [*counted, *missing]
+    return [*(warning for warning in warnings if warning not in replaced), *current]
 
 
-def _select_missing(warnings: Sequence[TopicWarning], columns: Collection[str]) -> dict[str, TopicWarning]:
-    """Return the warnings that the newest records lack the fields of these columns, by column."""
-    return {
-        warning.attribute: warning
+def _select_missing(warnings: Sequence[TopicWarning], columns: Collection[str]) -> list[TopicWarning]:
+    """Return the warnings that some records have the fields of these columns under another spelling."""
+    return [
+        warning
         for warning in warnings
-        if warning.code == WarningCode.MISSING_FIELD.text and warning.attribute and warning.attribute in columns
-    }
+        if warning.code == WarningCode.MISSING_FIELD.text and warning.affects_result and warning.attribute in columns
+    ]

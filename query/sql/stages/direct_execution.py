@@ -9,7 +9,7 @@ a dashboard's queries, and every call on it counts.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC
 from functools import partial
@@ -19,6 +19,7 @@ from sharding.api.admission import FinishedBatches
 from sharding.api.consistency import Finality
 from sharding.api.streams import StreamSnapshot
 from sharding.topics.text_numbers import list_text_numbers
+from store.inspection.range_warnings import omit_accepted
 from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
@@ -304,8 +305,6 @@ async def _run_bound(
         is_step=not checks_hidden,
     )
     warnings = await run_checks(node, read)
-    if not plan.reads_time:
-        warnings = omit_mistimed(warnings)
     if checks_hidden and plan.hidden:
         hidden = await report_hidden_fields(request, plan.hidden, {plan.topic: snapshot}, spans)
         warnings = [*warnings, *hidden]
@@ -317,6 +316,8 @@ async def _run_bound(
         scan = records.plan
         warnings = await omit_replaced_faults(node, executor, read, records, query.span, warnings)
         warnings = [*latest_warnings, *warnings]
+    if warnings:
+        warnings = _omit_irrelevant(plan, warnings)
 
     rows = try_collect_rows(plan, bound, scan)
     if rows is None:
@@ -328,6 +329,12 @@ async def _run_bound(
     pushed_count = 2 if plan.is_latest else 1
     meta = merge_metadata(node, [snapshot], pushed_count, warnings)
     return BatchedResult(schema=plan.schema, batches=batches, meta=meta, check_access=check_access)
+
+
+def _omit_irrelevant(plan: DirectPlan, warnings: Sequence[TopicWarning]) -> list[TopicWarning]:
+    """Omit the warnings about times that a statement does not use, and about values that it accepts."""
+    kept = omit_accepted(warnings, plan.topic, plan.attributes, plan.cast_only)
+    return kept if plan.reads_time else omit_mistimed(kept)
 
 
 def _has_agreed_days(request: StatementRequest, span: TimeRange, scan: ScanPlan) -> bool:

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from sharding.api.streams import StreamSnapshot
+from store.inspection.range_warnings import omit_accepted
+from store.inspection.spellings import omit_read_spellings
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import TimeRange
 from store.query.planner import ScanPlan
@@ -12,6 +14,7 @@ from store.query.planner import ScanPlan
 from ...checks.checklist import run_checks
 from ...checks.reads import FindInspector, ReadDescription
 from ...patterns.service import list_used_columns
+from ..analysis.used_columns import list_cast_only
 from ..binding.statement import Statement
 from ..binding.tables import TopicTable
 from ..engine.executor import Table
@@ -81,6 +84,8 @@ async def open_tables(
         if read.topic in latest.records:
             records, span = latest.records[read.topic], _cover_latest_tables(resolved, read.topic)
             warnings = await omit_replaced_faults(request.node, request.executor, read, records, span, warnings)
+        if warnings:
+            warnings = _omit_handled(resolved, read, warnings)
     warnings += await _check_changes(request, resolved, latest)
     for name in (*resolved.others, *resolved.schemas):
         if name not in tables:
@@ -90,6 +95,24 @@ async def open_tables(
 
     request.executor.add_row_sources(tables.values())
     return OpenTables(by_name=tables, scans=scans, warnings=warnings)
+
+
+def _omit_handled(
+    resolved: ResolvedStatement, read: ReadDescription, warnings: Sequence[TopicWarning]
+) -> list[TopicWarning]:
+    """Omit the warnings about values that the statement accepts with TRY_CAST, or reads from an undeclared field."""
+    statement = resolved.statement
+    cast_only = list_cast_only(statement, read.topic, read.columns or ())
+    for match in resolved.matches.values():
+        if match.topic == read.topic:
+            cast_only -= list_used_columns(match.plan, match.selection)
+    warnings = omit_accepted(warnings, read.topic, read.columns, cast_only)
+
+    if resolved.fields is None:
+        return warnings
+    tables = [table for table, topic in statement.tables.items() if topic == read.topic]
+    paths = [field.path for table in tables for field in resolved.fields.get_fields(table).values()]
+    return omit_read_spellings(warnings, read.topic, paths)
 
 
 def _cover_latest_tables(resolved: ResolvedStatement, topic: str) -> TimeRange:

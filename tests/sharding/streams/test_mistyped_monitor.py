@@ -1,17 +1,18 @@
 """A query counts the mistyped values of its own time range, wherever and however its events are stored."""
 
 import json
+from unittest.mock import Mock
 
 import pytest
 
 from sharding.api.topics import NewTopic
 from sharding.services.alter_topic import TopicChanges, alter_topic
-from sharding.streams import mistyped_monitor, warning_monitor
+from sharding.streams import warning_monitor
 from sharding.streams.runs import merger, seal_runner
 from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.model.schema import Schema
-from store.query import mistyped_counter
+from store.query.mistyped_counter import MistypedCounter
 from store.runs import writer
 from tests.sharding.streams.runs.test_tiering import (  # noqa: F401 - a fixture
     configure,
@@ -46,7 +47,7 @@ def small_limits(monkeypatch):
 def make_record(row, time_ms):
     """Every seventh price is absent. Those at 10, 13, 17 and 70 ms are mistyped, and have their own key."""
     is_mistyped = time_ms in {10, 13, 17, 70}
-    value = {"x": f"{time_ms}.5"} if is_mistyped else {} if time_ms % 7 == 0 else {"x": 1.5}
+    value = {"x": f"{time_ms} EUR"} if is_mistyped else {} if time_ms % 7 == 0 else {"x": 1.5}
     return Record(row, time_ms, b"k%d" % time_ms, json.dumps({**value, "n": 1}).encode())
 
 
@@ -64,7 +65,7 @@ async def send(node, times, *, seals=False):
 
 async def query(stream, span=ALL_TIME, column="x", **options):
     found = await stream.aggregate(AggregateQuery(measures=[Measure(Function.SUM, column)], span=span), **options)
-    return [one for one in found.meta.warnings if one.problem in {"mistyped", "unchecked"}]
+    return [one for one in found.meta.warnings if one.problem == "mistyped"]
 
 
 async def check(stream, times):
@@ -74,8 +75,7 @@ async def check(stream, times):
         found = await query(stream, span)
         assert [(one.count, one.total) for one in found] == [(len(mistyped), len(inside))] * bool(mistyped), span
         for one in found:
-            assert f'"{mistyped[-1]}.5"' in one.cause
-            assert one.command == f"timesplit topics alter {one.topic} --attribute 'x=double lenient'"
+            assert f'"{mistyped[-1]} EUR"' in one.cause
     assert await query(stream, column="n") == []
 
 
@@ -134,26 +134,25 @@ async def test_an_attribute_that_changed_after_the_seal_is_counted(tmp_path, mon
         await send(node, range(80), seals=True)
         await alter_topic(node.node, "t", TopicChanges(schema={"x": "double"}))
         await check(node.node.streams.get("t"), range(80))
-        await alter_topic(node.node, "t", TopicChanges(schema={"x": "double lenient"}))
-        assert await query(node.node.streams.get("t")) == []
+        await alter_topic(node.node, "t", TopicChanges(schema={"x": "string"}))
+        assert await (await node.node.streams.get("t").take_snapshot(ALL_TIME)).find_warnings(["x"]) == []
 
 
-async def test_a_compacted_topic_is_counted(tmp_path):
+async def test_a_compacted_topic_is_counted_and_decoded_only_once(tmp_path, monkeypatch):
     async with time_node(tmp_path, FakeClock()) as node:
         await create(node, **{"cleanup.policy": "compact", "view.enabled": "false"})
         await send(node, range(10))
         assert await query(node.node.streams.get("t")) == []
         await send(node, range(10, 80))
         await check(node.node.streams.get("t"), range(80))
+        monkeypatch.setattr(MistypedCounter, "_make_decoder", None)
+        await check(node.node.streams.get("t"), range(80))
 
 
-async def test_runs_without_counts_are_examined_within_a_limit_and_get_counts_when_they_are_merged(
-    tmp_path, monkeypatch
-):
+async def test_runs_without_counts_are_decoded_once_and_get_counts_when_they_are_merged(tmp_path, monkeypatch):
     async def seal_as_format_7(runner, job, merge=seal_runner.SealRunner._merge):
         return to_format_7(await merge(runner, job))
 
-    monkeypatch.setattr(mistyped_monitor, "ROUND_PAUSE_S", 0)
     async with time_node(tmp_path, FakeClock()) as node:
         await create(node)
         stream = node.node.streams.get("t")
@@ -162,12 +161,14 @@ async def test_runs_without_counts_are_examined_within_a_limit_and_get_counts_wh
             for first in range(0, 63, 7):
                 await send(node, range(first, first + 7), seals=True)
             assert list_counts(node) == [None] * 9
-            patch.setattr(mistyped_counter, "RECORDS_MAX", 1)
-            patch.setattr(mistyped_counter, "RECORDS_PER_RUN", 0)
-            assert await query(stream, column="n") == []
-            assert [(one.problem, one.columns) for one in await query(stream)] == [("unchecked", ["x"])]
-            await stream._streams.monitor.mistyped._background[stream._local]
-            assert [(one.count, "at least" in one.message) for one in await query(stream)] == [(3, False)]
+            with monkeypatch.context() as failure:
+                failure.setattr(MistypedCounter, "_make_decoder", Mock(side_effect=OSError("bad sector")))
+                assert await query(stream, column="n") == []
+                with pytest.raises(OSError, match="bad sector"):
+                    await query(stream)
+            assert [one.count for one in await query(stream)] == [3]
+            patch.setattr(MistypedCounter, "_make_decoder", None)
+            assert [one.count for one in await query(stream)] == [3]
         await check(stream, range(63))
         await node.merge_runs()
         assert list_counts(node) == [3, None]

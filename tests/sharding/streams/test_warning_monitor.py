@@ -24,7 +24,7 @@ pytestmark = pytest.mark.virtual_time
 
 
 SCHEMA = Schema.of({"price": "double", "qty": "long", "total": "double = price * qty"})
-GOOD, QUOTED = {"price": 1.5, "qty": 1}, {"price": "12.5", "qty": 1}
+GOOD, WORDED = {"price": 1.5, "qty": 1}, {"price": "cheap", "qty": 1}
 
 
 async def create(node, schema=SCHEMA, partitions=1, **configs):
@@ -76,13 +76,13 @@ def samples(monkeypatch):
 async def test_only_queries_that_use_the_attribute_get_its_warning(tmp_path):
     async with time_node(tmp_path, FakeClock()) as node:
         await create(node)
-        await send(node, [GOOD, QUOTED])
+        await send(node, [GOOD, WORDED])
         assert await query(node) == await query(node, "total") == [("price", 1, 2, 1)]
         assert await query(node, "qty") == []
         stream = node.node.streams.get("t")
         assert len((await stream.events(EventsQuery())).meta.warnings) == 1
         assert not (await stream.events(EventsQuery(columns=["_value"]))).meta.warnings
-        await alter_topic(node.node, "t", TopicChanges(schema={"price": "double lenient"}))
+        await alter_topic(node.node, "t", TopicChanges(schema={"price": "double from qty", "total": None}))
         assert await query(node) == []
 
 
@@ -93,7 +93,7 @@ async def test_status_includes_records_that_no_query_or_tick_has_needed(tmp_path
         stream = node.node.streams.get("t")
         await send(node, [GOOD] * 1_500)
         assert not (await stream.inspect()).warnings
-        await send(node, [QUOTED])
+        await send(node, [WORDED])
         assert [one.offset for one in (await stream.inspect()).warnings] == [1_500]
         await send(node, ["no object"])
         assert [one.offset for one in await stream.list_decode_failures()] == [1_501]
@@ -110,7 +110,7 @@ async def test_a_large_topic_is_sampled_at_its_first_fault_and_then_only_after_a
             assert await read_sampled(node) == []
         assert samples == []
         for _ in range(3):
-            await send(node, [QUOTED])
+            await send(node, [WORDED])
             assert await read_sampled(node) == [("price", 1, 1_500, 1_800)]
         assert samples == ["t"]
         clock.advance(6_000)
@@ -119,7 +119,7 @@ async def test_a_large_topic_is_sampled_at_its_first_fault_and_then_only_after_a
         assert [one.count for one in (await node.node.streams.get("t").inspect()).warnings] == [3]
         assert await read_sampled(node) == [("price", 3, 1_500, 1_802)]
         assert len(samples) == 2
-        await send(node, [QUOTED])
+        await send(node, [WORDED])
         clock.advance(60_000)
         assert await read_sampled(node) == [("price", 4, 1_500, 1_803)]
 
@@ -141,7 +141,7 @@ async def test_an_expired_record_is_no_longer_quoted(tmp_path, monkeypatch):
         topic = await create(node, **{"retention.ms": "1000", "history.retention.ms": "1000"})
         stream = node.node.streams.get("t")
         monkeypatch.setattr(stream._streams.monitor, "_monotonic", lambda: 0)
-        await send(node, [GOOD, QUOTED])
+        await send(node, [GOOD, WORDED])
         await node.seal(topic)
         assert await query(node) == [("price", 1, 2, 1)]
         node.clock.advance(60_000)
@@ -175,7 +175,7 @@ async def test_sealed_records_are_checked_after_a_schema_change_and_a_restart(tm
     clock = FakeClock()
     async with time_node(tmp_path, clock) as node:
         topic = await create(node, Schema.of({"qty": "long"}))
-        await send(node, [QUOTED, GOOD])
+        await send(node, [WORDED, GOOD])
         await node.seal(topic)
         await alter_topic(node.node, "t", TopicChanges(schema={"price": "double"}))
         assert [one.problem for one in (await node.node.streams.get("t").inspect()).warnings] == ["mistyped"]
@@ -187,7 +187,7 @@ async def test_sealed_records_are_checked_after_a_schema_change_and_a_restart(tm
 async def test_records_that_are_only_in_runs_are_checked(tmp_path):
     async with packing_node(tmp_path, FakeClock()) as node:
         topic = await create(node, **{"retention.ms": "1000", "history.retention.ms": "-1"})
-        await send(node, [GOOD, QUOTED])
+        await send(node, [GOOD, WORDED])
         await node.seal(topic)
         node.clock.advance(60_000)
         while node.node.partitions.get_offset_range(topic, 0)[0] < 2:
@@ -199,7 +199,7 @@ async def test_records_that_are_only_in_runs_are_checked(tmp_path):
 async def test_records_in_packs_are_checked(tmp_path):
     async with packing_node(tmp_path, FakeClock()) as node:
         await create(node, None)
-        await send(node, [QUOTED])
+        await send(node, [WORDED])
         for _ in range(30):
             await send(node, [GOOD] * 40)
         await node.until(lambda: is_log_truncated(node))
@@ -212,7 +212,7 @@ async def test_an_erased_record_is_no_longer_quoted(tmp_path, configs):
     async with packing_node(tmp_path, FakeClock()) as node:
         await create(node, **configs)
         await send(node, [GOOD])
-        await send(node, [{**QUOTED, "secret": 1}], key=b"ann")
+        await send(node, [{**WORDED, "secret": 1}], key=b"ann")
         assert await query(node) == [("price", 1, 2, 1)]
         await node.node.erasures.erase("t", b"ann")
         assert await query(node) == []
@@ -224,7 +224,7 @@ async def test_open_and_aborted_transactions_are_not_sampled(tmp_path):
         topic, producer = await create(node), TransactionalProducer(node.node, "p")
         await send(node, [GOOD])
         await producer.init()
-        await producer.write(topic, 0, make_rows(node, [QUOTED]), node.clock.now_ms())
+        await producer.write(topic, 0, make_rows(node, [WORDED]), node.clock.now_ms())
         stream = node.node.streams.get("t")
         assert (await stream.inspect()).warnings == []
         await producer.end(is_commit=False)
@@ -252,7 +252,7 @@ async def test_a_query_succeeds_if_its_sample_cannot_be_read(tmp_path, monkeypat
     monkeypatch.setattr(RecordSampler, "analyze", fail)
     async with time_node(tmp_path, FakeClock()) as node:
         await create(node)
-        await send(node, [QUOTED])
+        await send(node, [WORDED])
         assert await query(node) == [("price", 1, 1, 0)]
         assert "bad sector" in caplog.text
 
@@ -277,5 +277,6 @@ async def test_after_a_restart_only_a_column_with_a_fault_needs_a_sample(tmp_pat
         assert await stream.warnings([*good]) == samples == []
         for name in faults:
             stream._streams.monitor.invalidate(stream._local)
-            assert [one.attribute for one in await stream.warnings([name])] == [name]
+            # An absent field needs a sample too, but gives a query no warning.
+            assert [one.attribute for one in await stream.warnings([name])] == [name] * (not name.startswith("no_"))
         assert len(samples) == len(faults)

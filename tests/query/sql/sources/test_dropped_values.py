@@ -2,11 +2,9 @@
 
 import json
 import shlex
-from unittest.mock import Mock, patch
 
 import pytest
 
-from query.materialized.steps.step_planner import StepBudget
 from sharding.api.topics import NewTopic
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.streams import warning_monitor
@@ -14,7 +12,6 @@ from sharding.streams.runs import merger
 from store.decoding.schema_cache import SchemaCache
 from store.model.events import Record
 from store.model.schema import Schema
-from store.query import mistyped_counter
 from tests.query.sql.sources.fields.test_resolver import ORDERS, Registry, open_topics
 from tests.support.old_runs import seal_old_runs, to_format_7, to_format_8
 from tests.support.partitions import append_with_retry
@@ -119,15 +116,6 @@ async def test_runs_of_format_8_are_counted_and_an_erasure_stores_the_counts(tmp
                 return [total.count for total in run.mistyped.values()]
 
             assert list_counts() == []
-            with monkeypatch.context() as patch:
-                patch.setattr(mistyped_counter, "RECORDS_MAX", 0)
-                text = f"SELECT _ts, {CASES[case][0]} AS x FROM {case}"
-                assert await one.list_problems(text) == [("unchecked", 0)]
-                if case == "parent":
-                    await one.define(text)
-                    await one.catch_up()
-                    assert await one.list_problems() == []
-                    await one.execute("DROP MATERIALIZED VIEW v")
             await check(one, case, case)
             for key, count in ((b"1", 2), (b"2", 1)):
                 await one.node.erasures.erase(case, key)
@@ -193,49 +181,30 @@ async def test_valid_data_and_tombstones_give_no_warning(tmp_path):
 async def test_a_view_counts_each_event_once_and_is_repaired_by_creating_it_again(tmp_path):
     async with view_node(tmp_path) as one:
         await one.define("SELECT _ts, n FROM t")
-        await one.write((1, "1"))
+        await one.write((1, "one"))
         await one.close_before(1_000)
         await one.catch_up()
-        await one.write((0, 1), (1, "1"), (2, 1))
+        await one.write((0, 1), (1, "one"), (2, 1))
         await one.catch_up()
         assert await one.list_problems() == [("mistyped", 2)]
-        await alter_topic(one.node, "t", TopicChanges(schema={"n": "long lenient"}))
         await one.execute("DROP MATERIALIZED VIEW v")
-        await one.define(SUMS)
+        await one.define(SUMS.replace("sum(n)", "sum(TRY_CAST(n AS BIGINT))"))
         await one.catch_up()
-        assert (await one.rows(), await one.list_problems()) == ([(0, 4)], [])
+        assert (await one.rows(), await one.list_problems()) == ([(0, 2)], [])
         await one.write((1_000, 1), (1_001, {"N": 1}))
         await one.close_before(2_000)
         await one.catch_up()
         assert await one.list_problems() == [("mistyped", 1)]
 
 
-async def test_a_view_takes_shorter_steps_instead_of_leaving_records_unchecked(tmp_path, monkeypatch):
+async def test_a_view_checks_runs_without_counts_and_accepts_faults_with_a_cast(tmp_path, monkeypatch):
     seal_old_runs(monkeypatch, to_format_7)
-    monkeypatch.setattr(mistyped_counter, "RECORDS_MAX", mistyped_counter.RECORDS_PER_RUN + 1)
     async with view_node(tmp_path) as one:
-        for ms in (0, 1_000, 2_000):
-            await write(one, "t", [{"n": 1}, None], ms)
-            await one.time.seal(one.node.topics.get("t"))
-        await one.close_before(3_000)
-        await one.define(SUMS)
-        await one.catch_up()
-        assert (len(await one.rows()), await one.list_problems()) == (3, [])
-
-
-@pytest.mark.parametrize("is_failing", [False, True])
-async def test_a_view_keeps_its_pace_if_shorter_steps_check_no_more(tmp_path, monkeypatch, is_failing):
-    seal_old_runs(monkeypatch, to_format_7)
-    monkeypatch.setattr(mistyped_counter, "RECORDS_MAX", 0)
-    if is_failing:
-        monkeypatch.setattr(mistyped_counter.MistypedCounter, "count", Mock(side_effect=OSError("unreadable")))
-    async with view_node(tmp_path) as one:
-        for ms in range(0, 20_000, 2_000):
-            await write(one, "t", [{"n": 1}, None], ms)
+        await write(one, "t", [{"n": 1}, {"n": "many"}] * 10)
         await one.time.seal(one.node.topics.get("t"))
-        await one.close_before(20_000)
-        with patch.object(StepBudget, "halve_range", autospec=True, side_effect=StepBudget.halve_range) as halve:
-            await one.define("SELECT _ts, n FROM t WHERE n = 1")
-            await one.catch_up()
-        assert (len(await one.rows()), halve.call_count) == (10, 0 if is_failing else 2)
-        assert await one.list_problems()
+        await one.close_before(1_000)
+        for name, value, problems in (("plain", "n", [("mistyped", 10)]), ("accepting", "TRY_CAST(n AS BIGINT)", [])):
+            await one.define(f"SELECT _ts, {value} AS n FROM t", name)
+            await one.catch_up(name)
+            assert await one.query(f"SELECT sum(n) FROM {name}") == [(10,)]
+            assert await one.list_problems(f"FROM {name}") == problems

@@ -54,7 +54,7 @@ async def test_only_the_faults_of_current_rows_are_reported(tmp_path, kind, deco
         await put(one, *((f"fine {n}", {"id": n, "price": 1, "note": 1}) for n in range(10)))
         assert (await list_faults(one, IN_STORE), decoded_counts) == ([], [])
 
-        await put(one, ("a", {"price": "N/A"}), ("b", b"{broken"), ("c", {"price": "N/A"}), ("d", b"{broken"))
+        await put(one, ("a", {"price": "cheap"}), ("b", b"{broken"), ("c", {"price": "cheap"}), ("d", b"{broken"))
         await put(one, ("a", {"price": 10, "note": "unused"}), ("b", None))
         if kind == "sealed":
             await one.close_before(10, "p")
@@ -92,7 +92,7 @@ async def test_a_view_marks_only_the_rows_that_it_computes_while_a_fault_is_curr
         monkeypatch.setattr(PrefixCache, "joined_keys_max", 0)
     good = {"id": 1, "price": 10}
     # A probe by the value 1 does not find the last two.
-    faults = {"id": 1, "price": "N/A"}, {"id": "one", "price": 10}, b"{broken"
+    faults = {"id": 1, "price": "cheap"}, {"id": "one", "price": 10}, b"{broken"
     async with view_node(tmp_path) as one:
         await one.create_source("p", PRICES, 1, KINDS["compacted"] | {"retention.ms": "-1"})
         await put(one, *(("old", fault) for fault in faults), ("old", None))

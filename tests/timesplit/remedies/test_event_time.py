@@ -1,0 +1,47 @@
+"""The errors about event times concern only the queries that depend on the stored timestamps of faulty records."""
+
+import pytest
+
+from timesplit.errors import UnreliableResultError
+
+from .user import T0
+
+pytestmark = [pytest.mark.clients, pytest.mark.filterwarnings("ignore::timesplit.errors.DataWarning")]
+
+HOUR_MS = 3_600_000
+
+
+def list_times(user, topic, condition="true"):
+    return user.query(f'SELECT epoch_ms(min(_ts)), count(*) FROM "{topic}" WHERE {condition}')
+
+
+def test_different_event_time_ends_in_the_copy_and_in_later_ranges(user):
+    user.fill("uploads", [{"at": T0 - HOUR_MS}] * 20)
+    user.database.alter_topic("uploads", configs={"event.time.path": "at"})
+    user.insert("uploads", [{"at": T0 + HOUR_MS}] * 20)
+
+    assert user.query("SELECT count(*) FROM uploads") == [(40,)]
+    assert list_times(user, "uploads", f"_ts >= epoch_ms({T0 + HOUR_MS})") == [(T0 + HOUR_MS, 20)]
+    user.follow(user.provoke("different_event_time", "SELECT min(_ts) FROM uploads"))
+    assert list_times(user, "uploads-timed") == [(T0 - HOUR_MS, 40)]
+
+
+@pytest.mark.parametrize(
+    ("topic", "value", "configs"),
+    [
+        ("moved", {"meta": {"at": T0 - HOUR_MS}}, {}),
+        ("misread", {"at": (T0 - HOUR_MS) // 1_000}, {"event.time.format": "ms"}),
+    ],
+)
+def test_unusable_event_time_ends_in_the_copy(user, topic, value, configs):
+    user.fill(topic, [value] * 20, configs={"event.time.path": "at", **configs})
+    assert user.query(f"SELECT count(*) FROM {topic}") == [(20,)]
+    user.follow(user.provoke("unusable_event_time", f"SELECT min(_ts) FROM {topic}"))
+    assert list_times(user, f"{topic}-timed") == [(T0 - HOUR_MS, 20)]
+
+
+def test_records_without_any_time_have_no_remedy_and_fail_only_a_strict_query(user):
+    user.fill("timeless", [{"at": T0}, {"n": 1}] * 20, partitions=1, configs={"event.time.path": "at"})
+    assert list_times(user, "timeless") == [(T0, 40)]
+    with pytest.raises(UnreliableResultError, match="20 of 40"):
+        user.database.sql("SELECT min(_ts) FROM timeless", strict=True)
