@@ -46,10 +46,6 @@ class Declaration:
     is_logical: bool = False
     has_lenient_word: bool = False
 
-    @property
-    def is_lenient(self) -> bool:
-        return self.has_lenient_word
-
     @staticmethod
     def of(field: Field, path: FieldPath | None) -> "Declaration":
         """Return the declaration that decodes a field like `field`, and states `path`."""

@@ -1,6 +1,6 @@
 """The types of attributes, and the fields of a record from which attributes are decoded."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
@@ -81,7 +81,6 @@ class Field:
     kind: AttributeType
     path: FieldPath
     unit: TimeUnit | None = None
-    is_lenient: bool = field(default=False, compare=False)
     is_logical: bool = False
     binding: Binding | None = None
 
