@@ -102,3 +102,23 @@ def test_a_large_result_is_truncated(page: Page) -> None:
     write(page, "SELECT range AS n FROM range(1000000)")
     page.click("button:text-is('Run')")
     page.wait_for_selector("#below h3:text-is('The first 10,000 rows')")
+
+
+def test_a_result_that_would_fail_is_marked_unlike_one_with_a_notice(filled, create_topic, open_page: Open) -> None:
+    create_topic("changed", schema={"qty": "long", "price": "double"})
+    values = [{"qty": 1, "price": "unknown"}, *[{"qty": 1, "price": 2}] * 9, *[{"qty": "many", "price": 2}] * 10]
+    filled.post_json("/api/v1/topics/changed/records", {"records": [{"value": value} for value in values]})
+    page = open_page("#/stream?topic=changed&show=qty")
+    errors = page.get_by_label("data errors")
+    expect(errors).to_contain_text("'qty'")
+
+    page = open_page("#/query?topic=changed")
+    write(page, "SELECT sum(qty) AS qty, sum(price) AS price FROM changed")
+    page.keyboard.press("Control+Enter")
+    expect(page.get_by_role("gridcell")).to_have_text(["10", "38"])
+    expect(errors).to_contain_text("'qty'")
+    expect(page.get_by_label("data warnings")).to_contain_text("'price'")
+    write(page, "SELECT sum(price) FROM changed")
+    page.keyboard.press("Control+Enter")
+    expect(page.get_by_role("gridcell")).to_have_text(["38"])
+    expect(errors).to_have_count(0)
