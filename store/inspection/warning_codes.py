@@ -98,7 +98,7 @@ class WarningCode(Enum):
     MISSING_FIELD = Explanation(
         Area.VALUES,
         "missing",
-        Verdict.ERROR,
+        Verdict.ERROR_UNLESS_STRAY,
         "No record has an attribute's field, or some records have it under another spelling or path.",
         "Run the warning's command, or read both spellings with `coalesce()`.",
     )
@@ -170,14 +170,14 @@ class WarningCode(Enum):
     UNUSABLE_EVENT_TIME = Explanation(
         Area.EVENT_TIME,
         "event_time",
-        Verdict.ERROR,
+        Verdict.ERROR_UNLESS_STRAY,
         "In over 1% of the records, the time field is absent, cannot be read, or has another unit.",
         "Run the warning's command, which corrects the topic's time setting for new records, or correct the producer.",
     )
     DIFFERENT_EVENT_TIME = Explanation(
         Area.EVENT_TIME,
         "event_time",
-        Verdict.ERROR,
+        Verdict.ERROR_UNLESS_STRAY,
         "In over 1% of the records, the time field differs from the stored timestamp by over 2 seconds. A SQL"
         " statement gets this warning only if it uses `_ts`.",
         "Run the warning's command, which copies the records to a new topic with the right times.",
