@@ -17,9 +17,9 @@ def postgres_address(tmp_path_factory):
     yield from run_node(tmp_path_factory.mktemp("postgres"))
 
 
-def run_node(folder, *options):
+def run_node(folder):
     """Yield the address of a node on which alice may read `trades` and `web_clicks.v1`, but not `secret`."""
-    node = NodeProcess(folder / "data", "--postgres", "127.0.0.1:0", *options).start()
+    node = NodeProcess(folder / "data", "--postgres", "127.0.0.1:0").start()
     try:
         trades = [
             {"symbol": "ACME" if n % 2 else "O'Neil", "qty": n, "price": n + 0.5, "open": n < 3} for n in range(10)
