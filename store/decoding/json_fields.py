@@ -14,6 +14,8 @@ and neither JSON null nor a marker. Every other null is *missing*.
 - A timestamp with a unit is computed exactly from a number's digits and rounded down. Without a unit, it is an integer.
 - Quoted numbers (also +5, 007, .5 and 5.) and booleans (in any case), with any whitespace around them, are *converted*,
   and then follow the rules of bare ones. For a string, numbers and booleans are converted as they are written.
+- A string that may be a year or a date has two readings in a timestamp, and is mistyped. It has 4, 8, 12 or 14 digits,
+  and starts with 19 or 20.
 - A `json` field is the value's text without whitespace, as strict JSON: control characters are escaped, and NaN and
   Infinity are quoted. It is mistyped if that exceeds 64 KiB or contains an invalid string.
 - A byte order mark or a schema registry prefix is skipped.

@@ -58,6 +58,7 @@ _NUMBER: Final = re.compile(r"([+-]?)(?=\.?\d)(\d*+)(?:\.(\d*+))?(?:[eE]([+-]?)(
 # An exponent is cut to this many digits, which is still too large for any mantissa to offset.
 _EXPONENT_DIGITS_MAX: Final = 13
 _MAY_HAVE_ENVELOPE: Final = re.compile(rb'"schema"|\\u00[67]')
+_COMPACT_DATE: Final = re.compile(r"(19|20)\d\d(\d{4}|\d{8}|\d{10})?", re.ASCII)
 _BOOLEANS: Final = {"true": True, "false": False}
 
 
@@ -251,6 +252,8 @@ def _try_long(member: object, _: Field) -> int | None:
 def _try_timestamp(member: object, field: Field) -> int | None:
     if isinstance(member, str) and (parsed := parse_timestamp(member, field.cell_unit.per_second)) is not None:
         return _try_int64(parsed)
+    if isinstance(member, str) and _COMPACT_DATE.fullmatch(member.strip(BLANKS)):
+        return None
     if field.unit is None:
         return _try_long(member, field)
     found = _try_match_number(member)

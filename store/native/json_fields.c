@@ -212,9 +212,20 @@ static bool is_marker(const Plan *plan, Cursor text) {
     return false;
 }
 
+/* Return whether the contents of a string look like 2026, 20260105, 202601051230 or 20260105123000. */
+static bool is_compact_date(Cursor text) {
+    text = trim(text);
+    Py_ssize_t size = text.end - text.at;
+    if (size != 4 && size != 8 && size != 12 && size != 14) return false;
+    if (memcmp(text.at, "19", 2) != 0 && memcmp(text.at, "20", 2) != 0) return false;
+    while (text.at < text.end && is_digit(*text.at)) text.at++;
+    return text.at == text.end;
+}
+
 /* Convert the contents of a string for a field of another type. */
 static Outcome convert_quoted(const Plan *plan, const Field *field, Cursor text, uint8_t *scratch, int64_t *cell) {
     Value number;
+    if (field->type == 't' && is_compact_date(text)) return IS_MISTYPED;
     if (field->type == 'b') {
         *cell = is_quoted_word(text, "true");
         if (*cell || is_quoted_word(text, "false")) return IS_CONVERTED;

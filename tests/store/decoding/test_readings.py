@@ -104,6 +104,13 @@ def test_clean_values_have_no_masks():
     assert (decoded.is_converted, decoded.is_marker, decoded.is_mistyped, decoded.faults) == ({}, {}, {}, {})
 
 
+@pytest.mark.parametrize("kind", ["timestamp", "timestamp(s)", "timestamp(us)"])
+def test_a_date_without_separators_is_not_read_as_an_epoch_number(kind):
+    texts = ["2026", " 20260105", "199912312359", "20260105123000", "1767571200", "2026010", "20260105."]
+    decoded = decode({"a": kind}, [json.dumps({"a": text}).encode() for text in texts])
+    assert [describe_cell(decoded, row)[0] for row in range(len(texts))] == [MISTYPED] * 4 + [CONVERTED] * 3
+
+
 def test_a_key_has_markers_and_narrow_numbers():
     decoded = decode({"a": "long from _key"}, [None] * 4, [b"7", b"N/A", b"2.5", b"x"])
     assert [describe_cell(decoded, row)[0] for row in range(4)] == [SET, MARKER, NARROW, MISTYPED]
