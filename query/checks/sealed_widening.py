@@ -15,6 +15,7 @@ from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.errors import ShardingError
 from sharding.services.stream_access import open_stream
+from sharding.topics.configs import is_restoring
 from store.decoding.faults import Fault
 from store.errors import StoreError
 from store.model.events import ALL_TIME
@@ -56,8 +57,8 @@ class SealedWidener:
     async def _check_topics(self) -> None:
         handled_counts: dict[UUID, int] = {}
         for topic in self._node.topics.all():
-            columns = () if topic.is_standby else list_guessed_columns(topic, AttributeType.LONG)
-            if not columns:
+            columns = list_guessed_columns(topic, AttributeType.LONG)
+            if not columns or topic.is_standby or is_restoring(topic.configs):
                 continue
             keys = [Fault.NARROW + column for column in columns]
             # After an error, the next change of the catalog repeats the attempt.

@@ -40,7 +40,10 @@ FAULTS = (
 
 
 class Readers:
-    """Each `read_` method filters a topic by a column, and returns the codes of the result's warnings."""
+    """Each `read_` method filters a topic by a column, and returns the codes of the result's warnings.
+
+    They ask for the result with its warnings, because some of those would otherwise be errors.
+    """
 
     def __init__(self, database):
         self.database = database
@@ -100,7 +103,7 @@ class Readers:
 
         async def request():
             client = Client(self._app)
-            response = asyncio.create_task(client.get(f"/api/v1/topics/{path}", query))
+            response = asyncio.create_task(client.get(f"/api/v1/topics/{path}", f"{query}&strict=false"))
             await until_true(lambda: client.last.status, what="the headers")
             client.disconnect()
             return await response
@@ -124,7 +127,7 @@ class Readers:
 
     def _request(self, method, path, body, query):
         async def request():
-            return await Client(self._app).request(method, path, body, query=query)
+            return await Client(self._app).request(method, path, body, query=f"{query}&strict=false")
 
         response = self._portal.call(request)
         assert response.status == 200, response.body
@@ -138,7 +141,7 @@ def list_codes(query, *arguments, **options):
     """Run a query of the embedded database, and return the codes of its warnings."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", DataWarning)
-        query(*arguments, **options)
+        query(*arguments, strict=False, **options)
     return {warning.message.code for warning in caught}
 
 
