@@ -47,9 +47,9 @@ def test_mixed_types_ends_with_either_cast(user):
 
 
 def test_missing_field_of_an_undeclared_name_ends_with_both_spellings(user):
-    user.fill("fields_spelled", [{"item_count": 1}, {"itemCount": 2}])
+    user.fill("fields_spelled", [{"item_count": 1}, {"itemCount": 2}] * 10)
     message = user.provoke("missing_field", "SELECT sum(item_count) FROM fields_spelled")
-    assert user.query(f"SELECT sum({read_advice(message)}) FROM fields_spelled") == [(3,)]
+    assert user.query(f"SELECT sum({read_advice(message)}) FROM fields_spelled") == [(30,)]
 
 
 def test_hidden_field_ends_with_the_qualified_name(user):
@@ -92,3 +92,10 @@ def test_the_length_of_aggregated_json_is_rejected_in_the_dialect_duckdb(user):
         with pytest.raises(psycopg.Error, match="JSON text"):
             user.query("SELECT length(jsonb_agg(name)) FROM fields_names")
         raise psycopg.Rollback
+
+
+def test_switched_envelope_ends_when_an_attribute_and_a_field_read_both_paths(user):
+    wrapped = {"schema": {"type": "struct", "fields": [{"field": "n", "type": "int64"}]}, "payload": {"n": 2}}
+    user.fill("fields_wrapped", [wrapped] * 10 + [{"n": 1}] * 10, schema={"n": "long"})
+    user.provoke("switched_envelope", "SELECT sum(payload.n) FROM fields_wrapped")
+    assert user.query("SELECT sum(coalesce(n, payload.n)) FROM fields_wrapped") == [(30,)]

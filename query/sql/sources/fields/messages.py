@@ -18,6 +18,7 @@ from store.inspection.fix_commands import LINE_FORMAT_OPTIONS, declare, is_assig
 from store.inspection.located_records import SampledRecord
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
+from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType, Field
 from store.model.name_suggestions import NAME_CHARACTERS_MAX, SIMILARITY_MIN
 from store.model.schema import alter_schema
@@ -168,7 +169,7 @@ def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Itera
             column, other = search.found[name].name, to_printable(join_path(path))
             cause = f"it is spelled {other} there"
             message = (
-                f"The field {column} is missing in {fault.count:,} of {fault.total:,} sampled records of topic"
+                f"The field {column} is missing in {fault.count:,} of {fault.total:,} records of topic"
                 f" {search.decoder.topic.name!r}, such as the one {_locate(fault)}, because {cause}. If these are"
                 f" different fields, declare {other} as an attribute. To read both as one, write"
                 f" coalesce({quote_name(column)}, {quote_name(other)})."
@@ -217,10 +218,17 @@ def warn_slow(decoder: RecordDecoder, fields: Mapping[str, Field]) -> TopicWarni
 
 
 def iter_fault_warnings(
-    decoder: RecordDecoder, fields: Mapping[str, Field], reported: Collection[TopicWarning]
+    decoder: RecordDecoder,
+    fields: Mapping[str, Field],
+    reported: Collection[TopicWarning],
+    attribute_paths: Collection[FieldPath],
 ) -> Iterator[TopicWarning]:
-    """Yield a warning for each fault, unless a `reported` one about whole values already counts as many records."""
-    counts = {one.problem: one.count for one in reported if one.topic == decoder.topic.name and one.attribute is None}
+    """Yield a warning for each fault, unless a `reported` one about whole values already counts as many records.
+
+    `attribute_paths` are the other paths that the statement reads.
+    """
+    about_values = [one for one in reported if one.topic == decoder.topic.name and one.attribute is None]
+    counts = {one.problem: one.count for one in about_values if one.affects_result}
     schema, topic = add_attributes(None, fields), decoder.topic.name
     for key, found in decoder.collect_faults().items():
         (fault, name), command = split_key(key), None
@@ -234,7 +242,7 @@ def iter_fault_warnings(
             cause, advice = to_printable(cause), advise(schema, key, None)
         if fault is Fault.ENVELOPE and (path := toggle_envelope((field := fields[name]).path)) is not None:
             has_own_payload = field.path.steps[0] == ENVELOPE_PAYLOAD and not decoder.is_enveloped.get(name, True)
-            if has_own_payload or any(one.path == path for one in fields.values()):
+            if has_own_payload or path in attribute_paths or any(one.path == path for one in fields.values()):
                 continue
             command = make_command(decoder, {one.path.text: one for one in (field, replace(field, path=path))})
             advice += "" if command is None else f" First run: {command}"

@@ -62,6 +62,7 @@ class FieldResolver:
         self._names = names
         self._is_exhaustive = is_exhaustive
         self._rewritten = RewrittenStatement(statement, {})
+        self._named_columns: list[tuple[str, str]] = []
         self._sources: list[tuple[str, FieldSource]] = []
         topics = {topic for one in names.references for topic, _ in self._list_sought(one)}
         self._searches = {one: self._make_search(one) for one in sorted(topics)}
@@ -281,12 +282,14 @@ class FieldResolver:
         tables = {name: self._node.topics.find(one) for name, one in self._rewritten.statement.tables.items()}
         schemas = {name: self.extend_schema(name, one.schema) for name, one in tables.items() if one is not None}
         uses = find_uses(bind_names(self._rewritten.statement.tree, schemas, {}))
+        self._named_columns = [*uses]
         for table, columns in self._rewritten.columns.items():
             for column, name in columns.items():
                 self._get_search(table).set_use(name, uses.get((table, column), Use.OTHER))
         for topic, search in self._searches.items():
             if names := self._list_used_names(topic):
                 search.verify(snapshots[topic].scan_plan, spans[topic], names, is_exhaustive=self._is_exhaustive)
+                search.count_spellings(snapshots[topic].scan_plan, spans[topic], names)
 
     def _find_short_name(self, reference: Reference) -> ShortName | None:
         """Return the attribute that has the reference's field under its full name, if any."""
@@ -352,11 +355,20 @@ class FieldResolver:
 
     def _iter_record_warnings(self, topic: str, reported: Collection[TopicWarning]) -> Iterator[TopicWarning]:
         search, fields = self._searches[topic], self._list_topic_fields(topic)
-        yield from iter_fault_warnings(search.decoder, fields, reported)
+        yield from iter_fault_warnings(search.decoder, fields, reported, self._list_attribute_paths(topic))
         yield from iter_spelling_warnings(search, self._list_used_names(topic))
         changes = find_evolution_warnings(topic, add_attributes(None, fields), search.decoder.load_roots())
         warnings = [change.warning for change in changes]
         yield from omit_source_changes(warnings) if self._is_latest(topic) else warnings
+
+    def _list_attribute_paths(self, topic: str) -> list[FieldPath]:
+        """Return the paths of a topic's attributes that the statement names."""
+        schema, tables = self._searches[topic].decoder.topic.schema, self._rewritten.statement.tables
+        if schema is None:
+            return []
+        named = {column for table, column in self._named_columns if tables.get(table) == topic}
+        decoded = schema.attributes.keys() - schema.computed.keys()
+        return [schema.field(column).path for column in decoded & named]
 
     def _find_unknown(self, message: str) -> Reference | None:
         """Return the reference without a field that an error of DuckDB is about, if any."""

@@ -35,6 +35,7 @@ from store.inspection.field_inference import (
 )
 from store.inspection.located_records import SampledRecord
 from store.inspection.samples import Sample
+from store.model.blocks import BoolArray, Column
 from store.model.declarations import implied_path
 from store.model.events import ALL_TIME, TimeRange
 from store.model.field_paths import PATH_STEPS_MAX, FieldPath, Step
@@ -81,6 +82,8 @@ NEWEST: Final = Limit(200, 2 << 20)
 SLICE_COUNT: Final = 8
 SLICE: Final = Limit(25, 256 << 10)
 VERIFIED: Final = Limit(100_000, 64 << 20)
+COUNTED: Final = Limit(10_000_000, float("inf"))
+"""The most records in which faults are counted, so that a lookup does not become a scan of a large topic."""
 HITS_MAX: Final = 20
 """The number of records from which the type of a field is inferred that only the search has found."""
 LISTED_NAMES_MAX: Final = 4_096
@@ -250,6 +253,25 @@ class FieldSearch:
                 counts |= check(retyped)
         for name in names:
             self._note_mixture(name, counts[name])
+
+    def count_spellings(self, scan: ScanPlan, span: TimeRange, names: Collection[str]) -> None:
+        """Count the other spellings of these fields in a time range, since a sample cannot show them to be strays."""
+        used_paths = {self.found[name].field.path for name in names}
+        for name in self.spellings.keys() & names:
+            counts = {path: 0 for path in self.spellings[name] if path not in used_paths}
+            if not counts:
+                continue
+            own = self.found[name].field.path
+            fields = {path.text: Field(AttributeType.JSON, path) for path in (own, *counts)}
+            edge = EdgeScan(self.decoder, scan, span, COUNTED)
+            for reading in edge.read(fields):
+                is_set = {key: _mask_values(column) for key, column in reading.columns.items()}
+                for path in counts:
+                    counts[path] += int(np.count_nonzero(is_set[path.text] & ~is_set[own.text]))
+            for path, count in counts.items():
+                sampled = self.spellings[name][path]
+                if count >= sampled.count:
+                    self.spellings[name][path] = replace(sampled, count=count, total=edge.count)
 
     def _check(
         self, scan: ScanPlan, span: TimeRange, names: Collection[str], *, is_exhaustive: bool
@@ -422,8 +444,9 @@ class FieldSearch:
             path = self.found[name].field.path
             similar = alike.get(tuple(normalize_steps(path.steps)), [])[:SPELLINGS_MAX]
             for other in [one for one in similar if one != path and len(one.steps) == len(path.steps)]:
-                rows = [at for at, document in enumerate(documents) if other.find(document) is not None]
-                are_different_fields = any(path.find(documents[at]) is not None for at in rows)
+                pairs = [(path.find(document), other.find(document)) for document in documents]
+                rows = [at for at, (own, moved) in enumerate(pairs) if own is None and moved is not None]
+                are_different_fields = any(None not in pair and pair[0] != pair[1] for pair in pairs)
                 if rows and not are_different_fields:
                     partition, record = records[rows[-1]]
                     fault = FaultCount(len(rows), len(records), partition, record.offset)
@@ -467,6 +490,10 @@ def find_any_path(edge: EdgeScan, paths: Iterable[FieldPath]) -> FieldPath | Non
     """Return one of these paths at which the records of a scan have a value."""
     fields = {one.text: Field(AttributeType.JSON, one) for one in paths}
     return next((fields[key].path for one in edge.read(fields) for key in _list_present(one)), None)
+
+
+def _mask_values(column: Column) -> BoolArray:
+    return np.ones(len(column.values), np.bool_) if column.is_null is None else ~column.is_null
 
 
 def _list_present(reading: Reading) -> list[str]:

@@ -37,12 +37,10 @@ from ....decoding.edge_scan import UNLIMITED, EdgeScan, Limit
 from ....decoding.extended_source import ExtendedSource, Extension, extend_plan
 from ....decoding.reader import FieldReader, Reading
 from .messages import describe_misfit
+from .search import COUNTED
 
 if TYPE_CHECKING:
     import pyarrow as pa
-
-COUNTED_RECORDS_MAX: Final = 10_000_000
-"""In a larger range, only the selected records are counted, so that a lookup does not become a scan of the topic."""
 
 
 class MisfitError(InvalidQueryError):
@@ -153,7 +151,7 @@ class FieldSource(RemoteSource):
             return names >= self.fields.keys() and any(one.total >= record_count for one in [*counts.values()])
 
         is_counted = self._is_counted or any(is_whole(*scan) for scan in self.scans)
-        if not is_counted and record_count <= COUNTED_RECORDS_MAX:
+        if not is_counted and not COUNTED.is_reached(record_count, 0):
             whole = FaultCounts()
             for reading in EdgeScan(decoder, self.inner, self._span, UNLIMITED).read(self.fields):
                 decoder.count_faults(reading.verdicts, whole)

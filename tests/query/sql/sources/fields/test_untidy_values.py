@@ -166,8 +166,16 @@ async def test_other_ranges_give_a_field_its_type_but_not_their_faults(tmp_path)
         await topics.produce("t", [{"qty": 1, "mixed": 1, "user_id": 1}, {"qty": 2, "mixed": "a", "userId": 2}] * 20)
         for text in ("max(qty)", "sum(qty)", "max(mixed)", "sum(mixed)", "sum(user_id)"):
             assert await run(topics, f"SELECT {text} FROM t WHERE {in_range(0, 5)}") == ([(None,)], []), text
-        other_spelling = f"SELECT sum(user_id) FROM t WHERE {in_range(6, 7)}"
-        assert await list_errors(topics, other_spelling) == [("missing_field", 1, 1)]
+        _, [warning] = await run(topics, f"SELECT sum(user_id) FROM t WHERE {in_range(6, 7)}")
+        assert (warning.code, warning.count, warning.total) == ("missing_field", 1, 1)
+
+
+async def test_another_spelling_is_counted_beyond_the_sample(tmp_path, monkeypatch):
+    limit_searches(monkeypatch)
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"user_id": 1}] * 280 + [{"userId": 2}] * 20)
+        for _ in ("decoded", "cached"):
+            assert await list_errors(topics, "SELECT sum(user_id) FROM t") == [("missing_field", 20, 300)]
 
 
 async def test_a_mixed_field_is_an_error_only_where_its_type_matters(tmp_path):
