@@ -35,6 +35,7 @@ from store.packs.time_scan import PackSource
 from store.query.mistyped_counter import EXAMPLE_BYTES, MistypedCache, unwrap_source
 from store.query.planner import ScanPlan, covers, intersect
 from store.query.range_samples import RangeSampler, Segment, get_file, is_stored_in, spread
+from store.runs.reader import RunFile
 from store.runs.schema_evolution import StoredRun
 
 from .local_topics import LocalTopic, LocalTopics
@@ -79,6 +80,17 @@ class _LiveProbe(NamedTuple):
     details: frozenset[str] = _NOTHING
     suspect_offsets: tuple[int, int] = (0, 0)
 
+    def is_due(self, event_count: int, progress: int, now_s: float) -> bool:
+        if not progress or (event_count == self.event_count and progress == self.progress):
+            return False
+        is_still_faulty = bool(self.details) and self.suspect_offsets[1] == self.end_offset
+        # A seal removes events from the index, and a rebuilt index counts from zero again.
+        has_jumped = not self.progress <= progress < LIVE_GROWTH * self.progress
+        return is_still_faulty or has_jumped or now_s - self.made_s >= LIVE_PAUSE_S
+
+
+_NO_PROBE: Final = _LiveProbe()
+
 
 @dataclass(slots=True)
 class _Probes:
@@ -87,13 +99,30 @@ class _Probes:
     sealed: dict[Hashable, frozenset[str]] = field(default_factory=dict[Hashable, frozenset[str]])
     live: dict[int, _LiveProbe] = field(default_factory=dict[int, _LiveProbe])
 
+    def is_clean(self, plan: ScanPlan, span: TimeRange, null_count: int | None, now_s: float) -> bool:
+        """Return True if no segment of a range is suspect or needs a probe. Every query calls this."""
+        for source in plan.sources:
+            if type(source) is RunFile:
+                if self.sealed.get(source.description.sha256) != _NOTHING and overlaps(source.span, span):
+                    return False
+            elif type(source) is not IndexSnapshot:
+                return False
+            elif null_count != 0:
+                probe = self.live.get(source.partition, _NO_PROBE)
+                if probe.details or probe.is_due(source.count, null_count or source.count, now_s):
+                    return False
+        return True
+
+
+_NO_PROBES: Final = _Probes()
+
 
 @dataclass(slots=True)
 class _TopicState:
     """The probes that were made with these settings. Query threads may race, which only repeats a probe."""
 
     settings: tuple[object, ...]
-    probes: dict[_Subject, _Probes] = field(default_factory=dict[_Subject, _Probes])
+    probes: dict[tuple[str | None, bool], _Probes] = field(default_factory=dict[tuple[str | None, bool], _Probes])
     token: object = field(default_factory=object)
 
 
@@ -113,22 +142,27 @@ class RangeProber:
         self, local: LocalTopic, plan: ScanPlan, span: TimeRange, columns: Collection[str], suspicions: Suspicions
     ) -> "RangeSearch | None":
         """Return the search for a query of these decoded columns, or None if it is known to find nothing."""
-        counts = local.find_value_counts()
-        live_faults = None if counts is None else counts.faults
-        subjects = [
-            _Subject(column, column in suspicions.lacking) for column in columns if _may_lack(plan, column, live_faults)
-        ]
         rule = local.topic.event_time
-        if rule is not None:
-            subjects.append(_Subject(None))
-        if not subjects and not suspicions.writers:
+        if not columns and rule is None:
             return None
-
         registered = self._topics.schemas.registered
         settings = plan.schema, rule, len(registered.kinds)
         state = self._states.get(local)
         if state is None or state.settings != settings:
             state = self._states[local] = _TopicState(settings)
+
+        counts = local.find_value_counts()
+        live_faults = None if counts is None else counts.faults
+        now_s = self._monotonic()
+        subjects: list[_Subject] = []
+        for column in columns if rule is None else (*columns, None):
+            is_lacking = column in suspicions.lacking
+            probes = state.probes.get((column, is_lacking), _NO_PROBES)
+            if not probes.is_clean(plan, span, _count_nulls(live_faults, column), now_s):
+                subjects.append(_Subject(column, is_lacking))
+        if not subjects and not suspicions.writers:
+            return None
+        now_ms = self._now_ms()
 
         def examine(subject: _Subject, sample: Sample) -> list[SampledFault]:
             name = local.topic.name
@@ -136,7 +170,7 @@ class RangeProber:
                 assert plan.schema is not None, "The column is an attribute."
                 return find_spellings(name, plan.schema, subject.column, sample, is_lacking=subject.is_lacking)
             assert rule is not None, "Only a topic with a rule has this subject."
-            bounds = rule.compute_bounds(self._now_ms())
+            bounds = rule.compute_bounds(now_ms)
             return TimeInspector(sample, rule.path, rule.time_format, bounds).list_faults(name)
 
         return RangeSearch(
@@ -145,7 +179,7 @@ class RangeProber:
             columns=columns,
             subjects=subjects,
             live_faults=live_faults,
-            now_s=self._monotonic(),
+            now_s=now_s,
             state=state,
             cache=self._cache,
             sampler=RangeSampler(plan.schema, registered, local.topic.reads_lines),
@@ -172,7 +206,7 @@ class RangeSearch:
         sealed, live = self._list_segments()
         faults: list[SampledFault] = []
         for subject in self.subjects:
-            probes = self.state.probes.get(subject) or self.state.probes.setdefault(subject, _Probes())
+            probes = self.state.probes.setdefault(subject, _Probes())
             suspects = [*self._probe_sealed(subject, probes, sealed), *self._probe_live(subject, probes, live)]
             if suspects:
                 faults += self._sample_suspects(subject, suspects)
@@ -278,29 +312,22 @@ class RangeSearch:
         return found_count
 
     def _probe_live(self, subject: _Subject, probes: _Probes, segments: Sequence[Segment]) -> Iterator[_Suspect]:
-        null_count = None
-        if subject.column is not None and self.live_faults is not None:
-            null_count = self.live_faults.get(subject.column, NO_FAULTS).missing
+        null_count = _count_nulls(self.live_faults, subject.column)
         for segment in segments:
             index = cast("IndexSnapshot", segment.source)
-            probe = probes.live.get(index.partition) or _LiveProbe()
+            probe = probes.live.get(index.partition, _NO_PROBE)
             progress = index.count if null_count is None else null_count
-            if progress and self._is_due(probe, index.count, progress):
+            if probe.is_due(index.count, progress, self.now_s):
                 new_events = segment._replace(offsets=(probe.end_offset, OFFSET_MAX))
                 count = _share_records(4 * len(segments) * len(self.subjects))
                 probe = self._probe_new(subject, probe, new_events, count)
                 probe = probe._replace(event_count=index.count, progress=progress, made_s=self.now_s)
                 probes.live[index.partition] = probe
+            # Once the suspect events are sealed, their run has its own probe.
+            if probe.details and not index.count_between(ALL_TIME, 0, probe.suspect_offsets[1]):
+                probe = probes.live[index.partition] = probe._replace(details=_NOTHING)
             if probe.details:
                 yield _Suspect(segment._replace(offsets=probe.suspect_offsets), probe.details)
-
-    def _is_due(self, probe: _LiveProbe, event_count: int, progress: int) -> bool:
-        if event_count == probe.event_count and progress == probe.progress:
-            return False
-        is_still_faulty = bool(probe.details) and probe.suspect_offsets[1] == probe.end_offset
-        # A seal removes events from the index, and a rebuilt index counts from zero again.
-        has_jumped = not probe.progress <= progress < LIVE_GROWTH * probe.progress
-        return is_still_faulty or has_jumped or self.now_s - probe.made_s >= LIVE_PAUSE_S
 
     def _probe_new(self, subject: _Subject, probe: _LiveProbe, segment: Segment, count: int) -> _LiveProbe:
         sample, _, end_offset = self.sampler.take(segment, ALL_TIME, subject.column, count)
@@ -345,11 +372,9 @@ class RangeSearch:
         return found
 
 
-def _may_lack(plan: ScanPlan, column: str, live_faults: Mapping[str, Faults] | None) -> bool:
-    """Return False if a plan has only live events, and none of them lacks a column. Every query calls this."""
-    if live_faults is None or (column in live_faults and live_faults[column].missing):
-        return True
-    return not all(isinstance(source, IndexSnapshot) for source in plan.sources)
+def _count_nulls(live_faults: Mapping[str, Faults] | None, column: str | None) -> int | None:
+    """Return in how many records the live index has found a column null without a fault, if it counts that."""
+    return None if column is None or live_faults is None else live_faults.get(column, NO_FAULTS).missing
 
 
 def _list_writers(segment: Segment) -> set[Writer] | None:

@@ -22,9 +22,6 @@ from .topic_warnings import TopicWarning, format_percent, make_warning
 from .verdicts import CHANGED_PRODUCER_RECORDS_MIN, STRAY_PERCENT_MAX, are_strays
 from .warning_codes import WarningCode
 
-NOT_COUNTED: Final = "their types were not counted when they were stored"
-PARTLY_COUNTED: Final = "data format 8 counted only some of their faults"
-
 # A wider type reads a narrow number, so a cast that made it null would lose a valid value.
 _ACCEPTED_BY_CAST: Final = frozenset(code.text for fault, (code, _) in REPORTS.items() if fault is not Fault.NARROW)
 # No record has two of these faults in one attribute, so their counts can be added.

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from store.errors import InvalidQueryError
+from store.inspection import verdicts
 from tests.support.view_node import START_MS, view_node
 
 ATTRIBUTES = {"payload.op": "string from payload.op", "payload.after.n": "long from payload.after.n", "time": "long"}
@@ -49,7 +50,8 @@ async def test_short_names_mean_attributes_only_in_an_envelope(tmp_path):
         assert await one.rows("op, n") == [(2, "c", 2)]
 
 
-async def test_warnings_appear_only_where_the_result_may_be_wrong(tmp_path):
+async def test_warnings_appear_only_where_the_result_may_be_wrong(tmp_path, monkeypatch):
+    monkeypatch.setattr(verdicts, "CHANGED_PRODUCER_RECORDS_MIN", 1)  # Strays would mark no row of the view.
     async with view_node(tmp_path) as one:
         await one.write(make_change(1), make_change(2))
         await one.node.topic_admin.set_topic_configs("t", {"event.time.path": "payload.ms"})

@@ -166,7 +166,8 @@ async def test_runs_without_counts_are_decoded_once_and_get_counts_when_they_are
                 assert await query(stream, column="n") == []
                 with pytest.raises(OSError, match="bad sector"):
                     await query(stream)
-            assert [one.count for one in await query(stream)] == [3]
+            for _ in range(2):  # The second query finds its example from the cached counts of whole runs.
+                assert [one.count for one in await query(stream)] == [3]
             patch.setattr(MistypedCounter, "_make_decoder", None)
             assert [one.count for one in await query(stream)] == [3]
         await check(stream, range(63))

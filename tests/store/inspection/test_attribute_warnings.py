@@ -37,12 +37,11 @@ def apply(schema, command):
 @pytest.mark.parametrize(
     ("declared", "values", "problem"),
     [
-        ({"x": "double"}, [{"x": 1.5}, {"x": "12.5"}], "mistyped"),
         ({"x": "long as y"}, [{"x": 1}, {"x": 2.5}], "mistyped"),
         ({"x": "string"}, [{"x": {"a": 1, "b": 2}}], "mistyped"),
         ({"x": "timestamp"}, [{"x": T // 1000}], "wrong_unit"),
         ({"x": "timestamp"}, [{"x": T * 1000}], "wrong_unit"),
-        ({"x": "timestamp"}, [{"x": str(T * 10**6)}], "mistyped"),
+        ({"x": "timestamp"}, [{"x": str(T * 10**6)}], "wrong_unit"),
         ({"x": "timestamp(s)"}, [{"x": T}], "wrong_unit"),
         ({"x": "timestamp(ns)"}, [{"x": T}], "wrong_unit"),
         ({"x": "timestamp(s)"}, [{"x": T * 10**6}], "mistyped"),
@@ -63,10 +62,10 @@ def test_the_command_of_a_warning_removes_it(declared, values, problem):
 
 
 def test_a_warning_has_the_share_an_example_and_the_computed_columns():
-    [warning] = find({"x": "double", "y": "double = x * 2"}, [{"x": 1}] * 5 + [{"x": "12.5"}] + [{"x": 1}] * 194)
+    [warning] = find({"x": "double", "y": "double = x * 2"}, [{"x": 1}] * 5 + [{"x": "many"}] + [{"x": 1}] * 194)
     assert (warning.count, warning.total, warning.partition, warning.offset) == (1, 200, 2, 15)
     assert warning.columns == ["x", "y"]
-    assert all(fact in warning.message for fact in ("0.5%", '"12.5"', "offset 15"))
+    assert all(fact in warning.message for fact in ("0.5%", '"many"', "offset 15"))
 
 
 @pytest.mark.parametrize(
@@ -85,11 +84,12 @@ def test_optional_fields_tombstones_and_plausible_times_give_no_warning(declared
     assert find(declared, values) == []
 
 
-def test_a_sparse_attribute_concerns_only_queries_that_name_it():
+def test_a_sparse_attribute_is_a_hint_that_concerns_no_query():
     warnings = find({"x": "long", "never": "long"}, [{"x": 1}, {}, {}] * 4)
     assert [one.problem for one in find({"never": "long"}, [{}])] == ["sparse"]
     assert [one.attribute for one in select_warnings(warnings, None)] == ["never"]
-    assert [one.problem for one in select_warnings(warnings, ["x", "_ts"])] == ["sparse"]
+    assert [one.problem for one in warnings] == ["sparse", "missing"]
+    assert select_warnings(warnings, ["x", "_ts"]) == []
 
 
 def test_unreadable_values_give_one_warning_for_all_attributes():
@@ -128,12 +128,12 @@ def test_a_proposal_reads_every_field_without_a_warning():
         "device.on": "boolean",
         "readings.temp_c": "double",
         "readings.count": "long",
-        "price": "double lenient",
+        "price": "double",
         "items": "json",
         "labels": "json",
-        "mixed": "string lenient",
+        "mixed": "string",
         "ts": "timestamp(s)",
-        "timeUnixNano": "timestamp(ns) lenient",
+        "timeUnixNano": "timestamp(ns)",
         "seen": "timestamp(us)",
         "order_id": "long",
         "a.b": "long",
@@ -195,14 +195,14 @@ def test_a_field_of_one_measurement_among_others_gives_no_warning():
     assert [(one.attribute, one.problem) for one in warnings] == [("free", "missing")]
 
 
-@pytest.mark.parametrize(("name", "kind", "fact"), [("note", "string", "UTF-8"), ("price", "double", "NaN")])
+@pytest.mark.parametrize(("name", "kind", "fact"), [("note", "string", "UTF-8"), ("price", "double", "infinite")])
 def test_an_unusable_avro_field_is_not_said_to_be_null(tmp_path, name, kind, fact):
     writer = {
         "type": "record",
         "name": "R",
         "fields": [{"name": "note", "type": "string"}, {"name": "price", "type": "double"}],
     }
-    value = avro(writer, {"note": "abc", "price": float("nan")}).replace(b"abc", b"a\xffc")
+    value = avro(writer, {"note": "abc", "price": float("inf")}).replace(b"abc", b"a\xffc")
     sample = Sample(make_sample([value]).records, registered(tmp_path, {7: (SchemaKind.AVRO, json.dumps(writer), ())}))
     schema = Schema.of({name: kind})
     [warning] = inspect_sample("t", schema, sample).warnings

@@ -10,6 +10,7 @@ from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.streams import warning_monitor
 from sharding.streams.runs import merger
 from store.decoding.schema_cache import SchemaCache
+from store.inspection import verdicts
 from store.model.events import Record
 from store.model.schema import Schema
 from tests.query.sql.sources.fields.test_resolver import ORDERS, Registry, open_topics
@@ -52,6 +53,12 @@ def small_sample(monkeypatch):
     monkeypatch.setattr(merger, "CHECK_S", 3_600)
 
 
+@pytest.fixture
+def no_strays(monkeypatch):
+    """Lets a single fault mark the rows of a materialized view."""
+    monkeypatch.setattr(verdicts, "CHANGED_PRODUCER_RECORDS_MIN", 1)
+
+
 async def write(one, name, values, first_ms=0):
     encoded = [json.dumps(value).encode() if isinstance(value, dict) else value for value in values]
     records = [Record(at, START_MS + first_ms + at, b"%d" % at, value) for at, value in enumerate(encoded)]
@@ -84,6 +91,7 @@ async def check_remedy(one, case, name):
     assert (await one.query(text), await one.list_problems(text)) == ([(7,)], []), text
 
 
+@pytest.mark.usefixtures("no_strays")
 async def test_every_fault_has_one_count_for_the_range_and_a_remedy(tmp_path):
     async with view_node(tmp_path) as one:
         for case, (field, _, good, bad, *_) in CASES.items():
@@ -178,6 +186,7 @@ async def test_valid_data_and_tombstones_give_no_warning(tmp_path):
                 assert await one.list_problems(f"SELECT count({field}) FROM {name}") == [], (name, field)
 
 
+@pytest.mark.usefixtures("no_strays")
 async def test_a_view_counts_each_event_once_and_is_repaired_by_creating_it_again(tmp_path):
     async with view_node(tmp_path) as one:
         await one.define("SELECT _ts, n FROM t")

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from store.inspection import verdicts
 from store.model.events import Record
 from store.query.latest_faults import LatestFaultCounter
 from store.query.prefix_cache import PrefixCache
@@ -88,6 +89,7 @@ async def test_a_misspelled_field_is_reported_until_its_record_is_replaced(tmp_p
 
 @pytest.mark.parametrize("is_probed", [False, True])
 async def test_a_view_marks_only_the_rows_that_it_computes_while_a_fault_is_current(tmp_path, monkeypatch, is_probed):
+    monkeypatch.setattr(verdicts, "CHANGED_PRODUCER_RECORDS_MIN", 1)  # Strays would mark no row of the view.
     if is_probed:
         monkeypatch.setattr(PrefixCache, "joined_keys_max", 0)
     good = {"id": 1, "price": 10}
