@@ -258,7 +258,7 @@ class FieldResolver:
         """Return the fields with mixed values that the statement reads only from `__latest`, and not as text."""
         (statement, columns), search = self._rewritten, self._searches[topic]
         tables = [one for one in self._list_tables(topic) if one not in statement.latest]
-        names = search.mixed.keys() - {name for one in tables for name in columns[one].values()}
+        names = {*search.mixed, *search.partly_converted} - {name for one in tables for name in columns[one].values()}
         uses = {one: search.decoder.fidelities[search.found[one].field.path].use for one in names}
         return sorted(one for one, use in uses.items() if use not in CASTS and not use & _AS_TEXT)
 

@@ -110,6 +110,8 @@ class FieldSearch:
         self.mixed: Final[dict[str, Mixed]] = {}
         self.spellings: Final[dict[str, dict[FieldPath, FaultCount]]] = {}
         """The other spellings of each field, with the sampled records that have them in its place."""
+        self.partly_converted: Final = set[str]()
+        """The fields of text that have any number or boolean, even a stray."""
         self.searched_count = 0
         self.is_exhausted = True
         self.is_verified = False
@@ -222,7 +224,7 @@ class FieldSearch:
         for name in names:
             path = (known := self.found[name]).field.path
             if name not in other.found or other.found[name].field.path != path:
-                has_numbers = any(one in NUMBERS for one in self.mixed[name].kinds)
+                has_numbers = name in self.mixed and not NUMBERS.isdisjoint(self.mixed[name].kinds)
                 other.found[name] = known._replace(field=Field(AttributeType.LONG, path)) if has_numbers else known
                 other.mixed.pop(name, None)
             other.set_use(name, self.decoder.fidelities[path].use)
@@ -230,7 +232,7 @@ class FieldSearch:
         for name in {*names} - other.mixed.keys():
             self.found[name], path = other.found[name], other.found[name].field.path
             self.decoder.fidelities[path] = other.decoder.fidelities[path]
-            del self.mixed[name]
+            self.mixed.pop(name, None)
 
     def accept_null_fields(self) -> None:
         """Take the fields that the records have, but only with the value null, as text."""
@@ -343,6 +345,8 @@ class FieldSearch:
 
     def _note_mixture(self, name: str, counts: ValueCounts) -> None:
         is_text = self.found[name].field.kind is AttributeType.STRING
+        if is_text and counts.converted_count:
+            self.partly_converted.add(name)
         if is_text and name not in self.mixed and is_really_mixed(counts):
             cause = f"{counts.converted_count:,} of its {counts.value_count:,} values have no quotes"
             self.mixed[name] = Mixed(cause, {AttributeType.STRING, AttributeType.DOUBLE})

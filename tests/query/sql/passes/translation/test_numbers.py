@@ -4,14 +4,12 @@ from decimal import Decimal
 from uuid import UUID
 
 import pyarrow as pa
-import pytest
 
 from gateway.postgres.rows import encode_rows
 from gateway.postgres.statements import list_columns
 from query.materialized.definition.statements import parse_view_statement
 from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.engine.process import SqlConnection
-from store.errors import InvalidQueryError
 from tests.query.sql.sources.fields.test_resolver import to_rows
 from tests.support.view_node import ANYONE, view_node
 
@@ -57,8 +55,8 @@ async def test_a_division_truncates_only_certain_integers_and_warns_of_other_who
         assert (await run(one, "SELECT max(extra) FROM (SELECT extra::int FROM t)"))[0] == [(9,)]
         assert (await run(one, "SELECT sum(n) * $1 FROM t", Decimal("0.1")))[0] == [(Decimal("0.7"),)]
         assert (await run(one, "SELECT sum(n) FROM t UNION SELECT $1 ORDER BY 1", "10.5"))[0] == [(7,), (10.5,)]
-        with pytest.raises(InvalidQueryError, match=r'"t"\.extra'):
-            await run(one, "SELECT n AS extra FROM t WHERE extra > 8")
+        _, meta = await run(one, "SELECT n AS extra FROM t WHERE extra > 8")
+        assert [(each.code, '"t".extra' in each.message) for each in meta.warnings] == [("hidden_field", True)]
         assert (await run(one, 'SELECT s AS extra FROM t WHERE "t".extra > 8'))[0] == [("b",)]
         text = (
             "CREATE MATERIALIZED VIEW v AS SELECT date_trunc('second', _ts) d, sum(n::int) / 2 AS n FROM t GROUP BY d"
