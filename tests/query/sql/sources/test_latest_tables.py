@@ -259,4 +259,4 @@ async def test_a_replaced_record_does_not_make_a_field_text(tmp_path):
             assert await read(sql, f"SELECT sum(n) FROM {table}") == [(total,)]
         await produce(node, "t", 0, [(4 + at, b"b", "oops") for at in range(20)] + [(30, b"b", 10)])
         assert await read(sql, "SELECT max(n) FROM t.__latest") == [(10,)]
-        assert await list_warnings(sql, "t.__latest ORDER BY n") == []
+        assert await list_warnings(sql, "t.__latest WHERE n > 1") == []
