@@ -58,9 +58,7 @@ def test_a_mistyped_attribute_shows_its_warning_as_text(
     page = open_page("#/stream?topic=quoted")
     expect(page.locator(".data-warnings summary")).to_have_text("Records lack 1 attribute")
     warnings = page.get_by_label("data warnings").first
-    expect(warnings.locator("code").first).to_have_text(
-        "timesplit topics alter quoted --attribute 'price=double'"
-    )
+    expect(warnings.locator("code").first).to_have_text("timesplit topics alter quoted --attribute price=double")
     expect(warnings).to_contain_text("<b>1</b>")
 
 

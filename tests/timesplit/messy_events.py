@@ -22,9 +22,8 @@ TIME = pa.timestamp("us", "UTC")
 DECLARATIONS = {
     **dict.fromkeys(("id", "qty", "bytes_sent", "response_time", "account", "stock", "device.battery"), "long"),
     **dict.fromkeys(("region", "zip", "status", "geo.country"), "string"),
-    **dict.fromkeys(("price", "geo.pos.lat"), "double"),
-    **dict.fromkeys(("amount", "fee"), "double lenient"),
-    "firmware": "string lenient",
+    **dict.fromkeys(("price", "geo.pos.lat", "amount", "fee"), "double"),
+    "firmware": "string",
     "ok": "boolean",
     "paid_at": "timestamp(us)",
     "created_at": "timestamp(s)",
@@ -39,7 +38,7 @@ REFERENCE_TYPES = {
     "geo": pa.struct({"country": pa.string(), "pos": pa.struct({"lat": pa.float64()})}),
     "device": pa.struct({"battery": pa.int64()}),
 }
-FAULTS = {"stock": "n/a", "status": [], "device": "unknown"}
+FAULTS = {"stock": "plenty", "status": [], "device": "unknown"}
 """The values that mean nothing in their field. Each occurs twice."""
 
 NUMBERS = "qty", "price", "amount", "bytes_sent", "response_time", "geo.pos.lat", "fee::DOUBLE", "qty * price"

@@ -1,4 +1,7 @@
-"""Warnings and proposals through every interface: HTTP, Flight SQL, the commands and the Python API."""
+"""Warnings and proposals through every interface: HTTP, Flight SQL, the commands and the Python API.
+
+The node has `strict_queries = false`, so its clients get the warnings that would otherwise be errors.
+"""
 
 import io
 import json
@@ -26,9 +29,9 @@ from timesplit.cli import program
 from timesplit.errors import DataWarning
 
 T0 = 1_767_605_400_000
-FIX = "timesplit topics alter trades --attribute 'Price=double lenient'"
-TRADES = {"Price": "double", "qty": "long"}
-VALUES = [{"Price": 1.5, "qty": 1}, {"Price": "12.5", "qty": 2}]
+FIX = "timesplit topics alter trades --attribute Price=double"
+TRADES = {"Price": "long", "qty": "long"}
+VALUES = [{"Price": 2, "qty": 1}, {"Price": 12.5, "qty": 2}]
 DEVICE = {"type": "record", "name": "Device", "fields": [{"name": "id", "type": "string"}]}
 TIME = {"type": "long", "logicalType": "timestamp-micros"}
 READING = {"type": "record", "name": "R", "fields": [{"name": "device", "type": DEVICE}, {"name": "t", "type": TIME}]}
@@ -41,7 +44,8 @@ def node(tmp_path_factory):
     with local_registry() as registry:
         registry.schemas = {7: Registered(json.dumps(READING)), 8: Registered("", "PROTOBUF", serialized(trade_file()))}
         options = "--flight", "127.0.0.1:0", "--schema-registry-url", f"http://{registry.address}"
-        node = NodeProcess(tmp_path_factory.mktemp("warnings") / "data", *options).start()
+        data = tmp_path_factory.mktemp("warnings") / "data"
+        node = NodeProcess(data, *options, environment={"TIMESPLIT_STRICT_QUERIES": "false"}).start()
         try:
             fill(node, "trades", VALUES, schema=TRADES)
             yield node
@@ -124,7 +128,7 @@ def test_flight_results_and_metrics_report_the_fault(node):
     assert [one["command"] for one in json.loads(table.schema.metadata[b"warnings"])] == [FIX]
     with adbc.connect(f"grpc://{address}", autocommit=True) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT sum(Price) FROM trades")  # The driver compares this schema with the announced one.
-        assert cursor.fetchall() == [(1.5,)]
+        assert cursor.fetchall() == [(2,)]
     counts = {
         kind: node.metric(f"timesplit_values_{kind}_total", topic="trades", attribute="Price")
         for kind in ("set", "missing", "mistyped")
@@ -209,7 +213,7 @@ def test_only_a_filter_that_names_the_class_makes_a_warning_an_error(node, caplo
     with timesplit.connect(f"http://{node.http}") as database, warnings.catch_warnings():
         warnings.simplefilter("error")
         assert len(database.events("trades")) == 2
-        assert "alter_topic('trades', schema={'Price': 'double lenient'})" in caplog.text
+        assert "alter_topic('trades', schema={'Price': 'double'})" in caplog.text
         warnings.simplefilter("error", DataWarning)
         with pytest.raises(DataWarning):
             database.events("trades")
@@ -222,7 +226,7 @@ def check_database(database):
         lambda: database.aggregate("trades", "sum(Price)"),
         lambda: database.sql("SELECT sum(Price) FROM trades"),
     ):
-        with pytest.warns(DataWarning, match="double lenient") as issued:
+        with pytest.warns(DataWarning, match="'Price': 'double'") as issued:
             assert b"warnings" not in (query().schema.metadata or {})
         assert [one.filename for one in issued] == [__file__]
 
@@ -234,7 +238,7 @@ def test_the_remote_python_api_issues_warnings(node):
 
 @pytest.mark.evidence
 def test_the_embedded_python_api_issues_warnings(tmp_path):
-    with timesplit.open(tmp_path) as database:
+    with timesplit.open(tmp_path, settings=timesplit.Settings(strict_queries=False)) as database:
         database.create_topic("trades", schema=TRADES)
         database.insert("trades", VALUES)
         check_database(database)

@@ -28,7 +28,8 @@ pytestmark = [pytest.mark.clients, pytest.mark.filterwarnings("ignore::timesplit
 def interfaces(tmp_path_factory):
     """Yield a server's database and an embedded one, and strict clients of both."""
     folder = tmp_path_factory.mktemp("messy")
-    node = NodeProcess(folder / "served", *LISTENERS).start()
+    # All clients have the dialect of the reference.
+    node = NodeProcess(folder / "served", *LISTENERS, environment={"TIMESPLIT_POSTGRES_DIALECT": "duckdb"}).start()
     try:
         with timesplit.open(folder / "embedded") as embedded, connect_clients(node, strict=True) as clients:
             clients["embedded"] = lambda text: to_tuples(embedded.sql(text, strict=True).to_pylist())

@@ -16,7 +16,7 @@ import timesplit
 from gateway.strict_mode import ResultPolicy
 from query.sql.sources.fields import resolver, search
 from query.sql.sources.fields.search import Limit
-from sharding.api.consistency import Freshness
+from sharding.api.consistency import ConsistencyLevel, Freshness
 from sharding.api.streams import ResultMetadata
 from store.inspection.topic_warnings import TopicWarning
 from tests.support.polling import wait_until
@@ -33,6 +33,7 @@ T0 = 1_767_605_400_000
 SCHEMA = {"qty": "long", "rare": "long", "absent": "long"}
 VALUES = [{"qty": 1, "rare": 7}, {"qty": 2.5}, *[{"qty": 0}] * 10]
 STRICT = {"TIMESPLIT_STRICT_QUERIES": "true"}
+FIX = r"qty=double|'qty': 'double'"
 SUM = "SELECT sum(qty) AS qty FROM sales"
 
 pytestmark = [pytest.mark.clients, pytest.mark.filterwarnings("ignore::timesplit.errors.DataWarning")]
@@ -57,7 +58,7 @@ def node(tmp_path_factory):
 def test_every_client_of_a_strict_node_gets_an_error_but_not_for_advice(node):
     with connect_clients(node, strict=None) as clients:
         for query in clients.values():
-            with pytest.raises(REJECTIONS, match="qty=double"):
+            with pytest.raises(REJECTIONS, match=FIX):
                 query(SUM)
             assert query("SELECT sum(rare), count(absent) FROM sales") == [(7, 0)]
             assert query(f"{SUM} WHERE _ts <= epoch_ms({T0})") == [(1,)]
@@ -90,7 +91,7 @@ def test_a_pattern_query_is_rejected(node):
 
 
 def test_each_warning_says_whether_it_affects_the_result(node):
-    text, expected = "SELECT sum(qty), sum(rare) FROM sales", {"qty": True, "rare": False}
+    text, expected = "SELECT sum(qty), sum(absent) FROM sales", {"qty": True, "absent": False}
     request = urllib.request.Request(f"http://{node.http}/api/v1/sql", text.encode(), {"X-Strict": "false"})
     with urllib.request.urlopen(request, timeout=60) as response:
         found = json.load(response)["meta"]["warnings"]
@@ -117,7 +118,7 @@ def test_each_warning_says_whether_it_affects_the_result(node):
 
 
 def test_every_interface_has_the_code_of_a_warning_and_of_its_rejection(node, tmp_path):
-    code = "mistyped_value"
+    code = "narrow_type"
     request = urllib.request.Request(f"http://{node.http}/api/v1/sql?strict=false", SUM.encode())
     with urllib.request.urlopen(request, timeout=60) as response:
         [warning] = json.load(response)["meta"]["warnings"]
@@ -223,8 +224,8 @@ def test_a_backup_reads_the_records_of_a_topic_with_warnings(node):
 
 def test_a_materialized_view_keeps_running_and_its_readers_get_the_error(node):
     (database := timesplit.connect(node.http)).create_topic("source", schema=SCHEMA)
-    # A fraction would stop the view.
-    database.insert("source", [Record(value={"qty": one}, timestamp=T0) for one in (1, "many")])
+    # A fraction would stop the view, and strays would not mark its rows.
+    database.insert("source", [Record(value={"qty": one}, timestamp=T0) for one in (1, *["many"] * 10)])
     database.seal("source", watermark=T0 + 3_600_000)
     select = "SELECT time_bucket(INTERVAL 1 minute, _ts) AS minute, sum(qty)::BIGINT AS qty FROM source GROUP BY 1"
     database.sql(f"CREATE MATERIALIZED VIEW totals AS {select}")
@@ -271,7 +272,7 @@ def test_a_node_without_a_replica_applies_the_switch(tmp_path):
             wait_until(timesplit.connect(node.http).topics)
             with connect_clients(node, strict=True) as clients:
                 for query in clients.values():
-                    with pytest.raises(REJECTIONS, match="qty=double"):
+                    with pytest.raises(REJECTIONS, match=FIX):
                         query(SUM)
                     assert query("SELECT sum(rare), count(absent) FROM sales") == [(7, 0)]
     finally:
@@ -285,6 +286,15 @@ def test_unavailable_data_is_an_error(gap):
         ResultPolicy(None, "").check_metadata(
             ResultMetadata(as_of="", watermark_ms=0, plan={}, freshness=Freshness(**{gap: [17]}), **counts)
         )
+
+
+def test_only_strict_mode_rejects_a_partial_snapshot_that_its_client_has_allowed():
+    freshness = Freshness(level=ConsistencyLevel.SNAPSHOT, incomplete_splits=[17])
+    counts = {"live_splits": 0, "historic_splits": 0, "served_by": 1}
+    meta = ResultMetadata(as_of="", watermark_ms=0, plan={}, freshness=freshness, **counts)
+    ResultPolicy(None, "").check_metadata(meta)
+    with pytest.raises(UnreliableResultError, match="17"):
+        ResultPolicy(strict=True, override="").check_metadata(meta)
 
 
 @pytest.mark.parametrize(("problem", "affects_result"), [("sparse", False), ("mistyped", True)])
