@@ -588,12 +588,13 @@ LEVELS = {
 def test_the_completeness_level_reaches_the_node_and_is_reported_in_the_response(query: str) -> None:
     api = ApiHarness()
     api.stream.freshness = Freshness(level=ConsistencyLevel.EVENTUAL, age_ms=1_200, incomplete_splits=[3, 4])
-    for route in ("events", "aggregate", "offsets"):
-        response = get(f"{API}/topics/t/{route}", query, api)
+    assert get(f"{API}/topics/t/events", query, api).json()["title"] == "UNRELIABLE_RESULT"
+    for route, override in ("events", "&strict=false"), ("aggregate", "&strict=false"), ("offsets", ""):
+        response = get(f"{API}/topics/t/{route}", query + override, api)
         assert (response.status, api.stream.levels[-1]) == (200, LEVELS[query])
         assert response.headers["x-consistency"] == "eventual; age_ms=1200; lacks=3,4"
     assert response.json()["meta"]["consistency"] == {"level": "eventual", "age_ms": 1_200, "lacks": [3, 4]}
-    table = pa.ipc.open_stream(get(f"{API}/topics/t/events", f"{query}&format=arrow", api).body).read_all()
+    table = pa.ipc.open_stream(get(f"{API}/topics/t/events", f"{query}&strict=false&format=arrow", api).body).read_all()
     assert table.schema.metadata == {b"as_of": b"token", b"consistency": b"eventual; age_ms=1200; lacks=3,4"}
 
 
