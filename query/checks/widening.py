@@ -89,9 +89,10 @@ async def widen_attribute(node: NodeApi, warning: TopicWarning, attempts: int = 
     Return whether its type has changed since the query that has this warning began.
     """
     topic = node.topics.find(warning.topic) if is_narrow(warning) else None
-    if topic is None or topic.schema is None:
+    column = warning.attribute
+    if topic is None or topic.schema is None or column is None:
         return False
-    schema, column = topic.schema, warning.attribute
+    schema = topic.schema
     if column in list_guessed_columns(topic, AttributeType.DOUBLE):
         return True  # A step or another statement has widened it after the query took its snapshot.
     if column not in list_guessed_columns(topic, AttributeType.LONG) or column in schema.indexes or topic.is_standby:

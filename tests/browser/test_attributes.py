@@ -41,6 +41,7 @@ def test_fields_of_json_values_become_attributes(
         "at": "timestamp",
         "more.n": "long",
     }
+    assert filled.get_json("/api/v1/topics/orders")["configs"]["schema.guessed"] == '["more.n"]'
 
 
 def test_values_that_are_not_json_objects_are_reported(open_page: Open) -> None:

@@ -188,7 +188,7 @@ class Topic(NamedTuple):
         listed = ", ".join(f"{one} AS c{number}" for number, one in enumerate(columns))
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # Some values are mistyped.
-            rows = self.database.sql(f"SELECT {listed} FROM {self.name} {rest}").to_pylist()
+            rows = self.database.sql(f"SELECT {listed} FROM {self.name} {rest}", strict=False).to_pylist()
         return [dict(zip(columns, row.values(), strict=True)) for row in rows]
 
 
