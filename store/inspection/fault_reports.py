@@ -106,7 +106,8 @@ def advise(schema: Schema, key: str, command: str | None) -> str:
             return f"To read such values as text, use the attribute {other!r}."
     if fault is Fault.MISTYPED and (field := schema.field(name)).kind in NUMBERS:
         text = Declaration.of(replace(field, kind=AttributeType.STRING), field.path).text
-        return f"{_ADVICE[fault]} To read both text and finite numbers, add an attribute of the type `{text}`."
+        second = f"a second attribute, of the type json for objects and lists, or `{text}` for text"
+        return f"{_ADVICE[fault]} To read the other values too, add {second}."
     return _ADVICE[fault].replace("_value", schema.field(name).path.part) if name else _ADVICE[fault]
 
 

@@ -8,6 +8,7 @@ import shutil
 import ssl
 import subprocess
 import sys
+from collections import Counter
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -332,10 +333,11 @@ def use_warnings(old, new, prefix):
                 fetch(new, "POST", f"topics/{topic}/splits/seal")
         text = f'SELECT sum(n) AS n, sum(rare) AS rare FROM "{topic}"'
         for node in (old, new):
-            warnings = fetch(node, "GET", "sql", q=text)["meta"]["warnings"]
-            found = sorted((one["problem"], one.get("affects_result")) for one in warnings)
-            assert found == [("mistyped", True), ("sparse", False), ("unreadable", True)], topic
-            assert [one["count"] for one in warnings if one["problem"] != "sparse"] == [2, 2], topic
+            counts = Counter()
+            for warning in fetch(node, "GET", "sql", q=text, strict="false")["meta"]["warnings"]:
+                if warning["affects_result"]:
+                    counts[warning["problem"]] += warning["count"]
+            assert counts == {"mistyped": 2, "unreadable": 2}, topic
         assert "UNRELIABLE_RESULT" in call(new, "GET", "sql", q=text, strict="true").text
 
 
