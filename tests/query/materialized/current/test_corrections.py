@@ -8,6 +8,7 @@ from sharding.api.admission import QueryTicket
 from sharding.api.materialized import RANGES_MAX
 from store.errors import QueryTooLargeError
 from tests.query.materialized.current.test_current_rows import CURRENT, change_position, fill, read
+from tests.query.materialized.steps.test_lookups import let_table_expire
 from tests.query.materialized.steps.test_step import seal
 from tests.support.tiers import sampled
 from tests.support.view_node import START_MS, SUMS, view_node
@@ -268,12 +269,13 @@ async def test_a_group_that_having_has_dropped_is_not_repriced(tmp_path):
 
 async def test_a_key_that_retention_has_removed_takes_no_event_from_a_window(tmp_path):
     async with view_node(tmp_path) as one:
-        await one.create_source("z", configs={"retention.ms": "999999999"})
+        await one.create_source("z")
         for ms, row in enumerate(({"s": "a", "n": 10}, {"s": "b", "n": 1})):
             await one.write((ms, row), topic="z")
             await one.close_before(ms + 1, "z")
             await seal(one, "z")
         await one.define(PRICED)
+        await let_table_expire(one)
         await one.write(sell(100, "a", 100), sell(100, "b"))
         await one.close_before(3_000)
         await one.catch_up()
