@@ -14,7 +14,6 @@ from typing import Final, TypeAlias, TypeVar
 
 from sharding.api.topics import Topic
 from sharding.topics.text_numbers import list_text_numbers
-from store.aggregation.calendar_windows import choose_origin_ms
 from store.errors import InvalidQueryError, InvalidTimeError
 from store.model import time_arguments as times
 from store.model.durations import try_parse_months
@@ -23,6 +22,7 @@ from store.model.identifiers import QUOTED, split_at_commas, unquote_name
 from store.model.name_suggestions import find_closest_name
 from store.model.queries import AggregateQuery, Complete, Condition, EventsQuery, Fill, Filter, Function, Measure, Order
 from store.model.time_zones import load_zone
+from store.model.weeks import choose_origin_ms
 from store.model.where_parser import parse_where
 from store.runs.predicate_pushdown import TEXT
 

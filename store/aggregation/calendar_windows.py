@@ -16,18 +16,10 @@ from numpy.typing import NDArray
 from ..errors import InvalidQueryError, QueryTooLargeError
 from ..model.blocks import Int64Array
 from ..model.time_zones import DAY_MS, YEARS, find_transitions, try_year
+from ..model.weeks import choose_origin_ms
 
 WINDOWS_MAX: Final = 1_000_000
-WEEK_MS: Final = 7 * DAY_MS
-MONDAY_MS: Final = 946_857_600_000
-"""Monday, 2000-01-03, the default origin of DuckDB's `time_bucket`."""
 MONTH_MS: Final = 2_629_746_000
-
-
-def choose_origin_ms(every_ms: int) -> int:
-    """Return the default origin: the epoch, except that whole weeks begin on the Mondays that `time_bucket` takes."""
-    is_weeks = every_ms > 0 and every_ms % WEEK_MS == 0
-    return MONDAY_MS % every_ms if is_weeks else 0
 
 
 class _Transitions(NamedTuple):

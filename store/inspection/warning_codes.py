@@ -34,7 +34,7 @@ class Verdict(Enum):
 
 
 class Explanation(NamedTuple):
-    """What the manual says about a code. The texts are Markdown."""
+    """A code's verdict, and what the manual says about it. The texts are Markdown."""
 
     area: Area
     problem: Problem
@@ -49,8 +49,10 @@ class WarningCode(Enum):
         Area.VALUES,
         "mistyped",
         Verdict.ERROR_UNLESS_STRAY,
-        "A value has another type than its attribute or field, or is out of the type's range. It is read as null.",
-        "Run the warning's command, which declares a type that fits, or correct the producer.",
+        "A value has no reading in the type of its attribute or field, such as `12 kg` or `Infinity` for a `double`."
+        " It is read as null.",
+        "Run the command in the message, if it has one. Otherwise accept the nulls with `TRY_CAST`, or limit `_ts`"
+        " to a range without them.",
     )
     NARROW_TYPE = Explanation(
         Area.VALUES,
@@ -64,21 +66,23 @@ class WarningCode(Enum):
         "unreadable",
         Verdict.ERROR_UNLESS_STRAY,
         "A record's value cannot be decoded, so all its fields are null.",
-        "Correct the producer. Read such records from `_value`, or limit `_ts` to a range without them.",
+        "Accept the loss with `TRY_CAST` of each column, read such records from `_value`, or limit `_ts` to a range"
+        " without them.",
     )
     MULTILINE_VALUE = Explanation(
         Area.VALUES,
         "multiline",
         Verdict.ERROR_UNLESS_STRAY,
         "A record of line protocol has several lines, of which only the first is an event.",
-        "Make the producer send one point in each record.",
+        "Make the producer send one point in each record. For stored records, the remedies are those of"
+        " `unreadable_value`.",
     )
     MISTYPED_PARENT = Explanation(
         Area.VALUES,
         "missing",
         Verdict.ERROR_UNLESS_STRAY,
         "A nested field is null because its parent is not an object.",
-        "Correct the producer, or read the member with `parent->>'name'`.",
+        "Accept the nulls with `TRY_CAST`, or read the member with `parent->>'name'`.",
     )
     SWITCHED_ENVELOPE = Explanation(
         Area.VALUES,
@@ -93,43 +97,40 @@ class WarningCode(Enum):
         Verdict.ERROR_UNLESS_STRAY,
         "A timestamp's number is plausible only in another unit, such as epoch seconds in an attribute that reads"
         " milliseconds. A time on a full or half hour in early 1970 may be a date of birth, and gets no warning.",
-        "Run the warning's command. If the records use different units, declare a `double` and convert it.",
+        "Run the warning's command. If the records use different units, declare a `double` and convert it."
+        " `TRY_CAST` accepts the times as they are read.",
     )
     MISSING_FIELD = Explanation(
         Area.VALUES,
         "missing",
         Verdict.ERROR_UNLESS_STRAY,
-        "No record has an attribute's field, or some records have it under another spelling or path.",
-        "Run the warning's command, or read both spellings with `coalesce()`.",
+        "Records in the queried range have a field under another spelling or path. If no record has it in any form,"
+        " the warning is advice.",
+        "Run the command in the message, and read both spellings with `coalesce()` if it says so.",
     )
     SPARSE_FIELD = Explanation(
         Area.VALUES,
         "sparse",
         Verdict.NOTICE,
-        "Over half of the records lack an attribute's field.",
+        "Over half of the newest records lack an attribute's field. Only `timesplit topics describe` reports this.",
         "If the field is optional, nothing is wrong. Otherwise `timesplit topics propose` lists the actual fields.",
-    )
-    UNCHECKED_VALUES = Explanation(
-        Area.VALUES,
-        "unchecked",
-        Verdict.ERROR,
-        "Some stored values have not been checked since a schema change or an upgrade.",
-        "Repeat the query later, or with a shorter time range.",
     )
     MISSING_WRITER_SCHEMAS = Explanation(
         Area.VALUES,
         "unreadable",
         Verdict.ERROR,
-        "The schema registry has not delivered the schema of some Avro or Protobuf records. Python and strict mode use"
+        "The schema registry has not delivered the schema of some Avro or Protobuf records. Errors and Python use"
         " this code, and other results list the ids under `missing_schemas`.",
-        "Repeat the query when the registry is back.",
+        "Repeat the query when the registry is back, or list an id that is lost for good in the topic setting"
+        " `schema.ids.skipped`.",
     )
     MIXED_TYPES = Explanation(
         Area.VALUES,
         "mistyped",
         Verdict.ERROR,
-        "An undeclared field has values of several types, so it is read as text.",
-        "Cast it, for example with `TRY_CAST(qty AS DOUBLE)`.",
+        "An undeclared field has many values of several types, so it is read as text. That affects only a statement"
+        " that orders it or computes with it.",
+        "Write `TRY_CAST(qty AS DOUBLE)` for its numbers, or `CAST(qty AS VARCHAR)` for the order of text.",
     )
     ROUNDED_NUMBERS = Explanation(
         Area.VALUES,
@@ -149,7 +150,8 @@ class WarningCode(Enum):
         Area.VALUES,
         "missing",
         Verdict.ERROR,
-        "Some Avro or Protobuf schemas lack an attribute's field, or have renamed it or its enum symbols.",
+        "Some Avro or Protobuf schemas lack an attribute's field, or have renamed it or its enum symbols. A field"
+        " that was only added or removed gives advice.",
         "Run the warning's command, which declares the attribute for all versions.",
     )
     EVOLVED_TYPE = Explanation(
@@ -163,31 +165,34 @@ class WarningCode(Enum):
         Area.VALUES,
         "mistyped",
         Verdict.ERROR,
-        "A `json` attribute has fields or enum symbols that a later schema has renamed.",
-        "Declare the inner field as an attribute of its own.",
+        "A `json` attribute has fields or enum symbols that a later schema has renamed. A query that names no"
+        " columns gets advice.",
+        "Declare the inner field as an attribute of its own, and query that.",
     )
 
     UNUSABLE_EVENT_TIME = Explanation(
         Area.EVENT_TIME,
         "event_time",
         Verdict.ERROR_UNLESS_STRAY,
-        "In over 1% of the records, the time field is absent, cannot be read, or has another unit.",
-        "Run the warning's command, which corrects the topic's time setting for new records, or correct the producer.",
+        "In over 1% of the queried range, the time field is absent, cannot be read, or has another unit. It is an"
+        " error only if another field or format would read the times, and the query depends on `_ts`.",
+        "Run the command in the message, which copies the records to a new topic with the right times, and query that.",
     )
     DIFFERENT_EVENT_TIME = Explanation(
         Area.EVENT_TIME,
         "event_time",
         Verdict.ERROR_UNLESS_STRAY,
-        "In over 1% of the records, the time field differs from the stored timestamp by over 2 seconds. A SQL"
-        " statement gets this warning only if it uses `_ts`.",
-        "Run the warning's command, which copies the records to a new topic with the right times.",
+        "In over 1% of the queried range, the time field differs from the stored timestamp by over 2 seconds. Only a"
+        " query that depends on `_ts` gets this warning.",
+        "Run the command in the message, which copies the records to a new topic with the right times, and query"
+        " that. Or limit `_ts` to later records.",
     )
 
     HIDDEN_FIELD = Explanation(
         Area.STATEMENTS,
         "missing",
         Verdict.ERROR,
-        "A name refers to an alias or to a column of another table, although the records have such a field.",
+        "A name could mean both a field, and an alias or a column of another table.",
         "Qualify the name, or rename the alias.",
     )
     UNCHECKED_SPELLING = Explanation(
@@ -209,14 +214,8 @@ class WarningCode(Enum):
         "mistyped",
         Verdict.ERROR,
         "A field with nanoseconds is combined with a time outside the years 1677 to 2262, so it loses them.",
-        "Write `'infinity'` or `'-infinity'` for that time.",
-    )
-    UNTRUNCATED_DIVISION = Explanation(
-        Area.STATEMENTS,
-        "mistyped",
-        Verdict.NOTICE,
-        "In the dialect `duckdb`, a division of integers keeps the fraction that PostgreSQL would truncate.",
-        "Write `//` to truncate it, or run `SET postgres_dialect = postgresql`.",
+        "Cast the field to `timestamptz` to accept microseconds, or write `'infinity'` or `'-infinity'` for the"
+        " other time.",
     )
     UNDECLARED_DIVISION = Explanation(
         Area.STATEMENTS,
@@ -230,7 +229,8 @@ class WarningCode(Enum):
         "mistyped",
         Verdict.ERROR,
         "A `RANGE` frame of days or months may have other rows than in PostgreSQL.",
-        "Compute the window function in a subquery of its own, and name its columns.",
+        "Name the columns instead of using `COLUMNS` or a star in an expression, or compute the window function in a"
+        " subquery of its own.",
     )
     NULL_COMPARISON = Explanation(
         Area.STATEMENTS,
@@ -238,13 +238,6 @@ class WarningCode(Enum):
         Verdict.ERROR,
         "A pattern compares a value with null, which is never true.",
         "Write `is null` or `is not null`.",
-    )
-    NON_FINITE_RESULT = Explanation(
-        Area.STATEMENTS,
-        "non_finite",
-        Verdict.NOTICE,
-        "The result has infinity or NaN, which JSON shows as null.",
-        "Use the Arrow or Parquet format, or cast the values to `VARCHAR`.",
     )
 
     KEYLESS_RECORDS = Explanation(

@@ -34,7 +34,6 @@ from ...sql.sources.latest_tables import EXPIRED
 from ...sql.syntax.quoting import quote_name
 from ..definition.pins import describe_changed_pin, pin_names
 from ..errors import BlockedError, StaleSnapshotError
-from .faulty_inputs import marks_rows
 from .positions import get_floors
 from .source_reader import read_bounds
 from .step_planner import covers_offsets
@@ -137,7 +136,7 @@ def spoils_joined_rows(warning: TopicWarning) -> bool:
     """Return whether a warning about a lookup table makes the rows that join it doubtful for good."""
     # The step itself has checked that the table is not behind, and that it has lost no key.
     is_checked = warning.problem in DELAY_STATES or warning.cause == EXPIRED
-    return marks_rows(warning) and not is_checked
+    return warning.affects_result and not is_checked
 
 
 def find_lookup_change(node: NodeApi, definition: ViewDefinition) -> str | None:

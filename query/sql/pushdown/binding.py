@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from datetime import UTC, tzinfo
 from typing import Final, NamedTuple, TypedDict
 
-from store.aggregation.calendar_windows import MONDAY_MS, WEEK_MS
 from store.errors import InvalidQueryError, InvalidTimeError
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, AnyOf, Condition, EventsQuery, Function, Measure, Order
 from store.model.schema import AttributeType
 from store.model.time_zones import DAY_MS, load_zone
+from store.model.weeks import MONDAY_MS, WEEK_MS
 
 from ..syntax.byte_texts import parse_bytes
 from ..syntax.constant_times import to_time_range

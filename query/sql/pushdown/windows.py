@@ -7,10 +7,10 @@ from fractions import Fraction
 from itertools import pairwise
 from typing import Final
 
-from store.aggregation.calendar_windows import MONDAY_MS, WEEK_MS
 from store.model.events import TimeRange
 from store.model.schema import AttributeType
 from store.model.time_zones import DAY_MS, find_transitions, try_year
+from store.model.weeks import MONDAY_MS, WEEK_MS
 
 from ..syntax.constant_times import (
     cover_ranges,

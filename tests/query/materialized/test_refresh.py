@@ -121,7 +121,7 @@ async def test_a_view_inherits_the_marks_of_its_source_but_not_its_earlier_delet
 
 async def test_a_refresh_repairs_missed_events_and_faulty_values_in_its_range(tmp_path):
     async with view_node(tmp_path) as one:
-        await one.write(*[(500, {"s": "a", "n": "broken"})] * 10)
+        await one.write((500, {"s": "a", "n": "broken"}))
         await fill(one)
         await one.define(DOUBLED, "above")
         await one.write((1_200, 10), (2_200, 10), (3_200, 10))

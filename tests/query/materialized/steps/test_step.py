@@ -219,14 +219,13 @@ async def test_values_keep_their_meaning_or_are_reported(tmp_path):
         to_json([s]) AS e, n > 0 AS f, x / 0 AS g"""
     async with view_node(tmp_path) as one:
         await one.define(f"SELECT _ts, s AS _key, {columns} FROM t")
-        await one.write(*[(0, {"s": 'é"\n', "n": "many", "x": 1})] * 10)
+        await one.write((0, {"s": 'é"\n', "n": "many", "x": 1}))
         await one.close_before(1)
         await one.catch_up()
-        assert (
-            await one.rows("decode(_key), a, b, epoch_ms(c), epoch_ns(d), e, f, g")
-            == [(0, 'é"\n', 0.1, 0.1, START_MS, -315_619_199_999_999_999, '["é\\"\\n"]', None, None)] * 10
-        )
-        assert await one.list_problems() == [("mistyped", 10), ("non_finite", 10)]
+        assert await one.rows("decode(_key), a, b, epoch_ms(c), epoch_ns(d), e, f, g") == [
+            (0, 'é"\n', 0.1, 0.1, START_MS, -315_619_199_999_999_999, '["é\\"\\n"]', None, None)
+        ]
+        assert await one.list_problems() == [("mistyped", 1), ("non_finite", 1)]
         for at, value in enumerate((f"{1 << 63}::HUGEINT", "'infinity'::TIMESTAMP", "repeat('x', 2000000)")):
             await one.define(f"SELECT _ts, {value} AS big FROM t", f"v{at}")
             with pytest.raises(InvalidQueryError, match=r"'big'|max\.message\.bytes"):
@@ -309,12 +308,12 @@ async def test_an_unreadable_value_is_reported_for_its_time_although_an_earlier_
     async with view_node(tmp_path) as one:
         await one.define(SUMS)
         await one.write((0, 1))
-        records = [Record(at, START_MS + 1_000, None, b"{broken") for at in range(10)]
+        records = [Record(0, START_MS + 1_000, None, b"{broken")]
         await append_with_retry(lambda: one.node.partitions.get(one.node.topics.get("t"), 0), records, one.node.now_ms)
         for end_ms in (1_000, 2_000):
             await one.close_before(end_ms)
             await one.catch_up()
-        assert await one.list_problems("FROM v WHERE _ts >= '2023-11-14 00:00:01Z'") == [("mistyped", 10)]
+        assert await one.list_problems("FROM v WHERE _ts >= '2023-11-14 00:00:01Z'") == [("mistyped", 1)]
 
 
 async def test_retention_during_a_step_repeats_it(tmp_path):
