@@ -21,7 +21,7 @@ class Area(Enum):
     STATEMENTS = "Statements and results"
     LATEST = "Latest rows"
     VIEWS = "Materialized views"
-    DEFINITIONS = "Notices of CREATE and DROP MATERIALIZED VIEW"
+    DEFINITIONS = "Notices of CREATE MATERIALIZED VIEW"
     DELAYS = "Mirrors, standbys and transactions"
 
 
@@ -58,7 +58,9 @@ class WarningCode(Enum):
         Area.VALUES,
         "mistyped",
         Verdict.ERROR,
-        "An attribute has a number that only a wider type would hold, such as 2.5 in a `long`.",
+        "An attribute has a number that only a wider type would hold, such as 2.5 in a `long`. A guessed `long` widens"
+        " by itself instead, unless it has an index, a `double` would round one of its integers, or it is on a"
+        " standby.",
         "Run the command in the message, which declares a type that fits, and corrects all history.",
     )
     UNREADABLE_VALUE = Explanation(
@@ -143,7 +145,7 @@ class WarningCode(Enum):
         Area.VALUES,
         "mistyped",
         Verdict.ERROR,
-        "An attribute whose type a materialized view has guessed rounds an integer or cuts a time.",
+        "A guessed attribute rounds an integer or cuts a time.",
         "Run the warning's command to keep all digits, or declare the present type to accept the loss.",
     )
     EVOLVED_FIELD = Explanation(
@@ -418,14 +420,15 @@ class WarningCode(Enum):
         Area.DEFINITIONS,
         "blocked",
         Verdict.NOTICE,
-        "Another materialized view reads the one that was dropped or replaced, and is now blocked.",
+        "Another materialized view reads the one that was replaced, and cannot follow the new types.",
         "Replace or drop that view.",
     )
     EXPIRING_LOOKUP_TABLE = Explanation(
         Area.DEFINITIONS,
         "unchecked",
         Verdict.NOTICE,
-        "The rows of a lookup table can expire, or some have expired.",
+        "A lookup table has lost records to retention, or the rows of a table that the replaced view already had can"
+        " expire. `CREATE` fails if those of a new table can.",
         "Run the warning's command, which keeps them, and produce any missing row again.",
     )
     CORRECTED_LOOKUP_TABLE = Explanation(
