@@ -41,8 +41,8 @@ class Follower:
 
     def _fetch_current_token(self) -> str:
         """Return a token that skips all existing events, even those whose timestamps are in the future."""
-        empty_range = {**self._query, "from": "now", "to": "now", "format": "jsonl"}
-        with self._client.without_strict_mode().stream(self._path, empty_range) as response:
+        empty_range = {**self._query, "from": "now", "to": "now", "format": "jsonl", "strict": "false"}
+        with self._client.stream(self._path, empty_range) as response:
             response.read()
             return response.as_of
 

@@ -123,7 +123,7 @@ def test_a_sql_result_is_written_as_a_table_as_json_lines_or_to_a_file(run: Run,
     assert [line.split() for line in shown.splitlines()] == [["symbol", "qty"], ["A", "9900"], ["B", "10000"]]
     assert run("query", "SELECT 1 AS a", "--json").out == '{"a":1}\n'
     nulls = run("query", "SELECT NULL AS a, '' AS b, 'NULL' AS c, 1 / 0 AS d")
-    assert (nulls.out.splitlines()[1].split(), "infinity" in nulls.err) == (["NULL", '"NULL"', "NULL"], True)
+    assert (nulls.out.splitlines()[1].split(), nulls.err) == (["NULL", '"NULL"', "NULL"], "")
     assert "more rows" in run("query", "SELECT * FROM trades").out
     assert "from the store" in run("query", "EXPLAIN SELECT sum(qty) FROM trades").out
     run("query", "SELECT qty FROM trades", "--output", str(tmp_path / "qty.csv"))

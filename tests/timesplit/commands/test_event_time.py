@@ -94,7 +94,10 @@ def test_a_wrong_path_is_counted_and_reported_with_its_fix(node):
     run_ok(node, "topics", "create", "wrong", "--partitions", "1", "--time", "ts", "--schema", '{"n": "long"}')
     insert(node, "wrong", [{"meta": {"ts": T}, "n": 1}] * 2)
     assert node.metric("timesplit_topic_unusable_time_records_total", topic="wrong") == 2
-    assert f"topics alter --http {node.http} wrong --time meta.ts" in run(node, "aggregate", "wrong", "count").err
+    assert (
+        f"topics copy --http {node.http} wrong wrong-timed --time meta.ts"
+        in run(node, "aggregate", "wrong", "count").err
+    )
     altered = run(node, "topics", "alter", "wrong", "--time", "meta.ts")
     assert "unusable" not in altered.err
     assert f"topics copy --http {node.http} wrong wrong-timed --time meta.ts" in altered.err

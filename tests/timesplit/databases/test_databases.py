@@ -515,8 +515,11 @@ def test_errors_and_warnings_suggest_python_calls(database):
         database.events("hinted", columns="hours")
     with pytest.raises(InvalidQueryError, match="tables="):
         database.sql("SELECT * FROM my_frame")
-    with pytest.warns(DataWarning, match=r"alter_topic\('hinted', schema=\{'hour': 'double'\}\)"):
+    call = r"alter_topic\('hinted', schema=\{'hour': 'double'\}\)"
+    with pytest.raises(InvalidQueryError, match=call):
         database.events("hinted")
+    with pytest.warns(DataWarning, match=call):
+        database.events("hinted", strict=False)
 
 
 def test_aggregates_of_timestamps_have_native_types_on_request(database):
