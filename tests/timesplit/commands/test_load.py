@@ -72,8 +72,8 @@ def timesplit(node: NodeProcess, monkeypatch: pytest.MonkeyPatch, capfd: pytest.
     return run
 
 
-def events(node: NodeProcess, topic: str, *columns: str) -> list[dict]:
-    path = f"/api/v1/topics/{topic}/events?columns={','.join(columns)}"
+def events(node: NodeProcess, topic: str, *columns: str, options: str = "") -> list[dict]:
+    path = f"/api/v1/topics/{topic}/events?columns={','.join(columns)}{options}"
     found = node.get(path, accept="application/x-ndjson")
     return [json.loads(line) for line in found.splitlines()]
 
@@ -192,8 +192,9 @@ def test_the_output_of_events_loads_back_unchanged(
     assert timesplit("events", f"from-{form}", "--output", path, "--no-strict").code == 0
     loaded = timesplit("load", f"to-{form}", path)
     assert (loaded.code, loaded.out) == (0, f"Loaded 5 records into to-{form}.\n"), loaded.err
-    names = ("_ts", "_partition", "_offset", "_key", "_value", "_headers", "name")
-    assert events(node, f"to-{form}", *names) == events(node, f"from-{form}", *names)
+    names = ("_ts", "_partition", "_offset", "_key", "_value", "_headers", "name", "qty")
+    copied, original = (events(node, f"{side}-{form}", *names, options="&strict=false") for side in ("to", "from"))
+    assert copied == original
 
 
 @pytest.mark.parametrize(
