@@ -38,6 +38,18 @@ def test_unreadable_value_and_mistyped_parent_of_a_field_are_accepted_by_the_cas
     assert user.query(f"SELECT sum({read_advice(message)}) FROM fields_{code}") == [(30,)]
 
 
+@pytest.mark.parametrize("is_optional", [False, True])
+def test_missing_field_finds_a_spelling_between_the_sampled_times(user, is_optional):
+    topic = f"fields_respelled_{is_optional:d}"
+    values = [{} if is_optional and at % 20 == 0 else {"user_qty": 1} for at in range(8_000)]
+    values[2_300:2_700] = [{"userQty": 1}] * 400
+    user.fill(topic, values)
+    for _ in range(2):
+        message = user.provoke("missing_field", f"SELECT sum(user_qty) FROM {topic}")
+        assert "400 of 8,000" in message
+    assert user.query(f"SELECT sum({read_advice(message)}) FROM {topic}") == [(sum(map(len, values)),)]
+
+
 def test_mixed_types_ends_with_either_cast(user):
     user.fill("fields_mixed", [{"status": status} for status in (200, 99, "timeout", "reset") * 10])
     assert len(user.query("SELECT status FROM fields_mixed")) == 40

@@ -35,6 +35,7 @@ from store.inspection.field_inference import (
 )
 from store.inspection.located_records import SampledRecord
 from store.inspection.samples import Sample
+from store.inspection.verdicts import are_strays
 from store.model.blocks import BoolArray, Column
 from store.model.declarations import implied_path
 from store.model.events import ALL_TIME, TimeRange
@@ -42,6 +43,8 @@ from store.model.field_paths import PATH_STEPS_MAX, FieldPath, Step
 from store.model.fields import AttributeType, Field
 from store.model.queries import Order
 from store.query.planner import ScanPlan, data_span, intersect
+from store.query.range_samples import spread
+from store.query.record_blocks import RecordBlock
 
 from ....decoding.decoder import FaultCount, FaultCounts, Misfit, RecordDecoder, SchemaUses, Tally
 from ....decoding.edge_scan import SEARCHED, UNLIMITED, EdgeScan, Limit, read_batches, scan_edge
@@ -79,6 +82,8 @@ class _SampledText(NamedTuple):
 
 
 NEWEST: Final = Limit(200, 2 << 20)
+GAP_RECORDS_MAX: Final = 32
+"""The number of records without a field in which its other spellings are sought, besides those of the sample."""
 SLICE_COUNT: Final = 8
 SLICE: Final = Limit(25, 256 << 10)
 VERIFIED: Final = Limit(100_000, 64 << 20)
@@ -119,6 +124,8 @@ class FieldSearch:
         self._load_sample: Callable[[], Sample] | None = None
         self._load_own_sample: Callable[[], Sample] | None = None
         self._texts: dict[str, _SampledText] = {}
+        self._gaps: dict[str, Reading] = {}
+        """For each field that is often null, the checked records that have the most nulls."""
         self._may_have_exact = False
         self._null_only: dict[str, NamedField] = {}
         self._prefixes: dict[tuple[Step, ...], None] = {(): None}
@@ -189,9 +196,7 @@ class FieldSearch:
         for name in names:
             self.mixed.pop(name, None)
             self.spellings.pop(name, None)
-        sample = self._load_own_sample()
-        documents = [*map(sample.read, range(len(sample)))]
-        self._find_spellings([*names], self._find_leaves(sample, names), sample.records, documents)
+        self._find_spellings_in(self._load_own_sample(), names)
 
     def list_respelled(self) -> list[str]:
         """Return the names that have been found only in another case."""
@@ -258,6 +263,8 @@ class FieldSearch:
 
     def count_spellings(self, scan: ScanPlan, span: TimeRange, names: Collection[str]) -> None:
         """Count the other spellings of these fields in a time range, since a sample cannot show them to be strays."""
+        for name in (self._gaps.keys() & names) - self.spellings.keys():
+            self._search_gap(name, self._gaps.pop(name), scan)
         used_paths = {self.found[name].field.path for name in names}
         for name in self.spellings.keys() & names:
             counts = {path: 0 for path in self.spellings[name] if path not in used_paths}
@@ -275,6 +282,36 @@ class FieldSearch:
                 if count >= sampled.count:
                     self.spellings[name][path] = replace(sampled, count=count, total=edge.count)
 
+    def _search_gap(self, name: str, reading: Reading, scan: ScanPlan) -> None:
+        """Seek other spellings where a field is null, because the sample can miss the time in which they were used."""
+        records = reading.records
+        if scan.cache is None or not isinstance(records, RecordBlock):
+            self._find_spellings_in_nulls(name, reading)
+            return
+        key = records.identify(), "one spelling", self.found[name].field.path, self.decoder.describe_settings()
+        if scan.cache.get_many([key])[0]:
+            return
+        self._find_spellings_in_nulls(name, reading)
+        if name not in self.spellings:
+            scan.cache.put(key, True, OUTCOME_BYTES)
+
+    def _find_spellings_in_nulls(self, name: str, reading: Reading) -> None:
+        null_rows = np.flatnonzero(~_mask_values(reading.columns[name]))
+        rows: list[int] = null_rows[spread(len(null_rows), GAP_RECORDS_MAX)].tolist()
+        batch = reading.records.fetch() if isinstance(reading.records, RecordBlock) else reading.records
+        records = [*self.decoder.iter_records(batch, rows)]
+        self._find_spellings_in(self.decoder.make_sample(records), [name])
+        if self.spellings.pop(name, None) is None:
+            return
+        # Only the other records can show that these are two fields.
+        sampled = () if self._load_own_sample is None else self._load_own_sample().records
+        unique = {(one.partition, one.record.offset): one for one in (*sampled, *records)}
+        self._find_spellings_in(self.decoder.make_sample([*unique.values()]), [name])
+
+    def _find_spellings_in(self, sample: Sample, names: Collection[str]) -> None:
+        documents = [*map(sample.read, range(len(sample)))]
+        self._find_spellings([*names], self._find_leaves(sample, names), sample.records, documents)
+
     def _check(
         self, scan: ScanPlan, span: TimeRange, names: Collection[str], *, is_exhaustive: bool
     ) -> dict[str, ValueCounts]:
@@ -283,6 +320,7 @@ class FieldSearch:
         changed = set[str]()
         faults: FaultCounts = {}
         tallies = dict.fromkeys(names, Tally())
+        gaps: dict[str, tuple[int, Reading]] = {}
         # The search for the names may have left the range, and an earlier check has had other types.
         self.decoder.forget_faults([*VALUE_FAULTS, *names])
         edge = EdgeScan(self.decoder, scan, span, UNLIMITED if is_exhaustive else VERIFIED)
@@ -302,8 +340,15 @@ class FieldSearch:
                 self.decoder.count_faults(reading.verdicts, faults)
                 for verdict in reading.verdicts:
                     tallies |= {name: tallies[name].add(tally) for name, tally in verdict.tallies.items()}
+                    for name, tally in verdict.tallies.items():
+                        null_count = verdict.record_count - tally.value_count
+                        if name not in gaps or null_count > gaps[name][0]:
+                            gaps[name] = null_count, reading
         self.is_verified = edge.is_complete
         counts = {name: ValueCounts(edge.count, *tallies[name], faults.get(name, FaultCount()).count) for name in names}
+        for name, (_, reading) in gaps.items():
+            if not are_strays(edge.count - tallies[name].value_count, edge.count):
+                self._gaps[name] = reading
 
         # An integer that fitted a long may not fit a double, a time may not fit a finer unit, and a number in quotes
         # may be another spelling of an earlier one.
