@@ -10,6 +10,10 @@ class UnsupportedQueryError(InvalidQueryError):
         super().__init__(f"A materialized view cannot use {feature}, because {reason}. {advice}")
 
 
+class DependentViewsError(InvalidQueryError):
+    """A view cannot be dropped without CASCADE, because other views read it."""
+
+
 class BlockedError(Exception):
     """No step can succeed until the cause is repaired."""
 

@@ -21,7 +21,7 @@ class Area(Enum):
     STATEMENTS = "Statements and results"
     LATEST = "Latest rows"
     VIEWS = "Materialized views"
-    DEFINITIONS = "Notices of CREATE MATERIALIZED VIEW"
+    DEFINITIONS = "Notices of CREATE and DROP MATERIALIZED VIEW"
     DELAYS = "Mirrors, standbys and transactions"
 
 
@@ -59,8 +59,7 @@ class WarningCode(Enum):
         "mistyped",
         Verdict.ERROR,
         "An attribute has a number that only a wider type would hold, such as 2.5 in a `long`. A guessed `long` widens"
-        " by itself instead, unless it has an index, a `double` would round one of its integers, or it is on a"
-        " standby.",
+        " by itself instead, unless a `double` would round one of its integers, or it is on a standby.",
         "Run the command in the message, which declares a type that fits, and corrects all history.",
     )
     UNREADABLE_VALUE = Explanation(
@@ -422,6 +421,13 @@ class WarningCode(Enum):
         Verdict.NOTICE,
         "Another materialized view reads the one that was replaced, and cannot follow the new types.",
         "Replace or drop that view.",
+    )
+    DROPPED_DEPENDENT = Explanation(
+        Area.DEFINITIONS,
+        "missing",
+        Verdict.NOTICE,
+        "`DROP … CASCADE` has also dropped a materialized view that depended on the named one.",
+        "If you still need that view, create it again.",
     )
     EXPIRING_LOOKUP_TABLE = Explanation(
         Area.DEFINITIONS,

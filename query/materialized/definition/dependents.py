@@ -7,12 +7,12 @@ from sharding.api.materialized import ViewDefinition
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.streams.deletion_marks import find_affected, format_refresh
-from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning, make_warning
 from store.inspection.warning_codes import WarningCode
 from store.model.events import TimeRange
 
 from ...sql.syntax.quoting import quote_name
+from ..errors import DependentViewsError
 from .pins import are_equivalent, find_source_change, is_only_widened, list_pins, matches_pins, pin_names
 
 
@@ -55,13 +55,13 @@ def list_dependents(definitions: Mapping[str, ViewDefinition], name: str) -> lis
 
 def make_dependents_error(
     node: NodeApi, name: str, dependents: Sequence[str], requester: Requester | None
-) -> InvalidQueryError:
+) -> DependentViewsError:
     """Return the error of a DROP without CASCADE."""
     names = [repr(view) for view in sorted(dependents) if _may_describe(node, requester, view)]
     hidden_count = len(dependents) - len(names)
     if hidden_count:
         names.append(f"{hidden_count:,} that you may not describe")
-    return InvalidQueryError(
+    return DependentViewsError(
         f"Cannot drop the materialized view {name!r}, because others depend on it: {', '.join(names)}. To drop them"
         f" too, run: DROP MATERIALIZED VIEW {quote_name(name)} CASCADE"
     )

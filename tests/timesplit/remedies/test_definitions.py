@@ -4,12 +4,13 @@ import psycopg
 import pytest
 
 from timesplit import Record
+from timesplit.errors import DataWarning
 
 pytestmark = [pytest.mark.clients, pytest.mark.filterwarnings("ignore::timesplit.errors.DataWarning")]
 
 
-def fail(user, statement):
-    with pytest.raises(psycopg.Error) as raised:
+def fail(user, statement, error=psycopg.Error):
+    with pytest.raises(error) as raised:
         user.postgres.execute(statement)
     return raised.value.diag.message_primary
 
@@ -19,10 +20,11 @@ def test_blocked_dependent_is_prevented_and_cascade_drops_it(user):
     user.fill("ground", [{"qty": 1}], schema={"qty": "long"})
     user.postgres.execute("CREATE MATERIALIZED VIEW lower_level AS SELECT _ts, qty FROM ground")
     user.postgres.execute("CREATE MATERIALIZED VIEW upper_level AS SELECT _ts, qty FROM lower_level")
-    message = fail(user, "DROP MATERIALIZED VIEW lower_level")
+    message = fail(user, "DROP MATERIALIZED VIEW lower_level", psycopg.errors.DependentObjectsStillExist)
     assert "'upper_level'" in message
     assert len(user.query(listing)) == 2
-    user.postgres.execute(message.rpartition("run: ")[2])
+    with pytest.warns(DataWarning, match="'upper_level'"):
+        user.database.sql(message.rpartition("run: ")[2])
     assert user.query(listing) == []
 
 

@@ -80,3 +80,10 @@ def test_a_view_computes_with_decimals_and_is_not_blocked_by_a_zero(shopper):
     statement = "SELECT bound, ratio FROM pattern_rises ORDER BY _ts"
     wait_until(lambda: len(shopper.query(statement)) == 4)
     assert shopper.query(statement) == [(110.0, 1.1), (55.0, 4.0), (220.0, 1.1), (0.0, None)]
+
+
+def test_a_division_by_zero_has_the_sqlstate_that_it_has_outside_a_pattern(user):
+    user.fill("zero_divisors", [{"x": 0.0}], schema={"x": "double"})
+    clause = "MATCH_RECOGNIZE (ORDER BY _ts MEASURES 1 / A.x AS y PATTERN (A) DEFINE A AS true)"
+    with pytest.raises(psycopg.errors.DivisionByZero):
+        user.query(f"SELECT * FROM zero_divisors {clause}")
