@@ -84,7 +84,7 @@ async def try_widen(node: NodeApi, warnings: Iterable[TopicWarning]) -> bool:
 
 
 async def widen_attribute(node: NodeApi, warning: TopicWarning, attempts: int = ATTEMPTS_MAX) -> bool:
-    """Widen the attribute of a warning, unless the user has declared or indexed it, or an integer would be rounded.
+    """Widen the attribute of a warning, unless the user has declared it, or an integer would be rounded.
 
     Return whether its type has changed since the query that has this warning began.
     """
@@ -95,7 +95,7 @@ async def widen_attribute(node: NodeApi, warning: TopicWarning, attempts: int = 
     schema = topic.schema
     if column in list_guessed_columns(topic, AttributeType.DOUBLE):
         return True  # A step or another statement has widened it after the query took its snapshot.
-    if column not in list_guessed_columns(topic, AttributeType.LONG) or column in schema.indexes or topic.is_standby:
+    if column not in list_guessed_columns(topic, AttributeType.LONG) or topic.is_standby:
         return False
     if await _has_rounded_integer(node, topic, warning):
         return False
@@ -121,14 +121,10 @@ def is_narrow(warning: TopicWarning) -> bool:
 def explain_obstacle(node: NodeApi, warning: TopicWarning) -> TopicWarning:
     """Return a warning that also says why its guessed attribute has not widened, in case that it does not."""
     topic = node.topics.find(warning.topic) if is_narrow(warning) else None
-    if topic is None or topic.schema is None:
-        return warning
-    if warning.attribute not in list_guessed_columns(topic, AttributeType.LONG):
+    if topic is None or warning.attribute not in list_guessed_columns(topic, AttributeType.LONG):
         return warning
     if topic.is_standby:
         obstacle = "A standby cannot widen an attribute, so run this query or the command below on the primary."
-    elif warning.attribute in topic.schema.indexes:
-        obstacle = "It does not widen by itself, because a double cannot have its index."
     else:
         obstacle = "It does not widen by itself if a double would round one of its integers beyond 2^53."
     # The command must end the message.

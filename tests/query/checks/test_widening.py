@@ -37,19 +37,25 @@ async def test_one_query_widens_several_attributes_and_the_operand_of_a_formula(
         assert await one.query("SELECT sum(a), sum(b), sum(twice) FROM t") == [(1.5, 1.25, 5)]
 
 
-@pytest.mark.parametrize(
-    ("values", "indexes", "fact"),
-    [([1, 0.5], ["n"], "index"), ([2**53 + 1, 0.5], [], "round"), ([2**63 + 1], [], "round")],
-)
-async def test_an_attribute_that_cannot_widen_keeps_its_warning_with_the_reason(tmp_path, values, indexes, fact):
+async def test_an_indexed_attribute_widens_and_keeps_its_index(tmp_path):
     async with view_node(tmp_path) as one:
-        await guess(one, "n", indexes=indexes)
+        await guess(one, "n", indexes=["n"])
+        await one.write((0, 1), (1, 0.5))
+        assert await one.query("SELECT n FROM t WHERE n = 0.5") == [(0.5,)]
+        assert await one.query("SELECT n FROM t WHERE n = 1") == [(1,)]
+        assert list(one.node.topics.get("t").schema.indexes) == ["n"]
+
+
+@pytest.mark.parametrize("values", [[2**53 + 1, 0.5], [2**63 + 1]])
+async def test_an_attribute_that_cannot_widen_keeps_its_warning_with_the_reason(tmp_path, values):
+    async with view_node(tmp_path) as one:
+        await guess(one, "n")
         await one.write(*enumerate(values))
         result = await one.sql.query("SELECT max(n) FROM t", (), None)
         await result.batches.aclose()
         (warning,) = result.meta.warnings
         assert (warning.code, get_declared(one, "t")["n"]) == ("narrow_type", "long")
-        assert fact in warning.message
+        assert "round" in warning.message
         assert warning.message.endswith(warning.command)
 
 
