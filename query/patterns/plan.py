@@ -45,6 +45,7 @@ class QueryPlan:
     - `columns`: the columns of the result.
     - `reads`: the event attributes to read.
     - `shown_only`: those of `reads` that the result only shows, so that no other value depends on them.
+    - `cast_only`: those of `reads` that are used only as the operand of TRY_CAST.
     - `ordered_texts`: those of `reads` that are strings, and that an expression orders.
     - `previous`: the attributes that `prev()` reads from preceding events.
     - `scan_filters`: for each topic, a filter for the events that can affect the result, or None for all events.
@@ -56,6 +57,7 @@ class QueryPlan:
     columns: Mapping[str, ColumnKind]
     reads: Sequence[str]
     shown_only: frozenset[str] = frozenset()
+    cast_only: frozenset[str] = frozenset()
     ordered_texts: frozenset[str] = frozenset()
     previous: Sequence[PreviousAttribute] = ()
     scan_filters: Mapping[str, Alternatives | None]

@@ -21,6 +21,7 @@ from .syntax_tree import (
     FunctionCall,
     OperatorCall,
     Value,
+    accept_faults,
     align_times,
     coerce_to_time,
     describe_operand,
@@ -139,6 +140,8 @@ def make_cast(tree: ExpressionTree, target: str, *, is_try: bool = False) -> Exp
     if target not in _CASTS:
         raise InvalidQueryError(f"CAST does not support the type {target!r}. Use one of: {', '.join(_CASTS)}.")
     kind, convert = _CASTS[target]
+    if is_try:
+        tree = accept_faults(tree)
     if tree.kind is kind and target not in {"integer", "int"}:
         return tree
     if isinstance(tree.kind, DecimalType) and kind is _DOUBLE:

@@ -217,6 +217,12 @@ def list_used_columns(plan: QueryPlan, selection: EventSelection) -> set[str]:
     return {*plan.reads, *(one.name for one in plan.previous), *filtered}
 
 
+def list_uncast_columns(plan: QueryPlan, selection: EventSelection) -> set[str]:
+    """Return the columns that have another use than as the operand of TRY_CAST."""
+    filtered = {condition.attribute for condition in iter_conditions(selection.conditions)}
+    return (list_used_columns(plan, selection) - plan.cast_only) | filtered
+
+
 def merge_attributes(schemas: Sequence[Schema | None]) -> Mapping[str, AttributeType]:
     """Merge the attributes of several topics, and omit those whose types conflict, such as number and string."""
     merged = dict[str, AttributeType]()

@@ -12,7 +12,7 @@ meet a double. They cannot overflow, so an expression has a value even where Duc
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from typing import Final
 
@@ -57,10 +57,11 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class Attribute:
-    """A reference to an attribute of the current event."""
+    """A reference to an attribute of the current event. The operand of TRY_CAST `accepts_faults`."""
 
     name: str
     kind: ExpressionType
+    accepts_faults: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +71,7 @@ class PreviousAttribute:
     name: str
     kind: ExpressionType
     offset: int
+    accepts_faults: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,6 +163,22 @@ def list_attributes(trees: Iterable[ExpressionTree]) -> list[str]:
     return list(dict.fromkeys(part.name for part in parts if isinstance(part, Attribute | PreviousAttribute)))
 
 
+def accept_faults(tree: ExpressionTree) -> ExpressionTree:
+    """Mark the operand of TRY_CAST, if it is one event's attribute, such as `n`, `A.n` or `prev(n)`."""
+    if isinstance(tree, Attribute | PreviousAttribute):
+        return replace(tree, accepts_faults=True)
+    if isinstance(tree, MatchAggregate) and tree.function in EDGES and tree.argument is not None:
+        return replace(tree, argument=accept_faults(tree.argument))
+    return tree
+
+
+def find_cast_only(trees: Iterable[ExpressionTree]) -> frozenset[str]:
+    """Return the attributes that the expressions use only as the operand of TRY_CAST."""
+    parts = (part for tree in trees for part in iter_subtrees(tree))
+    uses = [part for part in parts if isinstance(part, Attribute | PreviousAttribute)]
+    return frozenset(use.name for use in uses) - {use.name for use in uses if not use.accepts_faults}
+
+
 def find_ordered_texts(trees: Iterable[ExpressionTree]) -> frozenset[str]:
     """Return the attributes whose text the expressions order."""
     pending: list[ExpressionTree] = []
@@ -218,7 +236,9 @@ def make_previous(tree: ExpressionTree, offset: int) -> ExpressionTree:
     def shift(node: ExpressionTree) -> ExpressionTree:
         if isinstance(node, OperatorCall | FunctionCall | Conditional):
             return replace(node, operands=[shift(one) for one in node.operands])
-        return PreviousAttribute(node.name, node.kind, offset) if isinstance(node, Attribute) else node
+        if isinstance(node, Attribute):
+            return PreviousAttribute(node.name, node.kind, offset, node.accepts_faults)
+        return node
 
     if not offset:
         return tree

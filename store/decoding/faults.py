@@ -40,6 +40,8 @@ class Reading(IntEnum):
     NARROW = 3
 
 
+NO_READING_FAULTS: Final = frozenset((Fault.MISTYPED, Fault.UNREADABLE, Fault.MULTILINE, Fault.PARENT))
+"""The faults whose loss TRY_CAST accepts. With any other, another type or path would read the value."""
 VALUE_FAULTS: Final = (Fault.UNREADABLE, Fault.MULTILINE)
 DROP_CODES: Final = {Fault.UNREADABLE: 1, Fault.PARENT: 2, Fault.ENVELOPE: 3}
 """The reasons for which a path does not reach its value, as in `store/native/json_fields.c`."""

@@ -6,7 +6,7 @@ A query fails on some of them (`verdicts`), so each message names a remedy for t
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from ..decoding.faults import Fault, split_key
+from ..decoding.faults import NO_READING_FAULTS, Fault, split_key
 from ..model.field_paths import RecordPart
 from ..model.fields import AttributeType
 from ..model.schema import Schema
@@ -22,12 +22,14 @@ from .topic_warnings import TopicWarning, format_percent, make_warning
 from .verdicts import CHANGED_PRODUCER_RECORDS_MIN, STRAY_PERCENT_MAX, are_strays
 from .warning_codes import WarningCode
 
-# A wider type reads a narrow number, so a cast that made it null would lose a valid value.
-_ACCEPTED_BY_CAST: Final = frozenset(code.text for fault, (code, _) in REPORTS.items() if fault is not Fault.NARROW)
+# A time that seems to have another unit may be a real one of 1970.
+_ACCEPTED_FAULTS: Final = NO_READING_FAULTS | {Fault.WRONG_UNIT}
+_ACCEPTED_CODES: Final = frozenset(REPORTS[fault][0].text for fault in _ACCEPTED_FAULTS)
 # No record has two of these faults in one attribute, so their counts can be added.
 _EXCLUSIVE_FAULTS: Final = (Fault.MISTYPED, Fault.PARENT, Fault.ENVELOPE, Fault.WRONG_UNIT)
 _SQL_TYPES: Final = {
-    AttributeType.LONG: "BIGINT",
+    # A long may widen, and a cast to BIGINT would then round its fractions.
+    AttributeType.LONG: "DOUBLE",
     AttributeType.DOUBLE: "DOUBLE",
     AttributeType.BOOLEAN: "BOOLEAN",
     AttributeType.STRING: "VARCHAR",
@@ -93,7 +95,7 @@ def omit_accepted(
     """Omit the warnings about the faulty values of columns that a statement uses only as the operand of TRY_CAST."""
 
     def is_accepted(warning: TopicWarning) -> bool:
-        if used is None or warning.topic != topic or warning.code not in _ACCEPTED_BY_CAST:
+        if used is None or warning.topic != topic or warning.code not in _ACCEPTED_CODES:
             return False
         affected = [column for column in warning.columns if column in used]
         return bool(affected) and all(column in cast_only for column in affected)
@@ -162,7 +164,9 @@ def _make_warning(
     if other_count:
         sentences.append(f"It has other faults in {other_count:,} more records.")
     if fault is not Fault.NARROW and not are_strays(count + other_count, total):
-        sentences += [_TOO_MANY, _explain_acceptance(schema, fault, name)]
+        sentences.append(_TOO_MANY)
+        if fault in _ACCEPTED_FAULTS:
+            sentences.append(_explain_acceptance(schema, fault, name))
     sentences.append(advise(schema, key, command))
     return make_warning(
         code,
@@ -195,7 +199,10 @@ def _explain_acceptance(schema: Schema, fault: Fault, name: str) -> str:
     else:
         cast = "write TRY_CAST(attribute AS its type) for each use of an attribute"
     accepted = "these times as they are read" if fault is Fault.WRONG_UNIT else "the loss of these values"
-    return f"To accept {accepted}, query with SQL, and {cast}, also in place of *."
+    advice = f"To accept {accepted}, query with SQL, and {cast}, also in place of *."
+    if name and schema.field(name).kind is AttributeType.LONG:
+        advice += " For an identifier, cast to BIGINT instead."
+    return advice
 
 
 def _warn_of_sampled(queried: QueriedRange, found: Sequence[SampledFault]) -> list[TopicWarning]:

@@ -41,11 +41,11 @@ def add_used_columns(statement: Statement, binding: Binding) -> Statement:
         return replace(statement, columns=None, table_columns={}, uncast_columns=None)
 
     columns, table_columns = _find_used_columns(nodes, statement, binding)
-    operands = [get_node(node, "child") for node in nodes if node.get("class") == "CAST" and node.get("try_cast")]
+    operands = [get_node(node, "child") for node in nodes if _is_try_cast(node)]
     cast_ids = {id(operand) for operand in operands if _is_plain_column(operand, binding)}
     uncast_columns = None
     if cast_ids:
-        uncast_nodes = [node for node in nodes if id(node) not in cast_ids]
+        uncast_nodes = [node for node in nodes if id(node) not in cast_ids and not _names_cast(node, binding)]
         _, uncast_columns = _find_used_columns(uncast_nodes, statement, binding)
     return replace(statement, columns=columns, table_columns=table_columns, uncast_columns=uncast_columns)
 
@@ -61,6 +61,18 @@ def list_cast_only(statement: Statement, topic: str, attributes: Iterable[str]) 
             return frozenset()
         cast_only = frozenset(name for name in cast_only if name.lower() not in uncast)
     return cast_only
+
+
+def _is_try_cast(node: Json) -> bool:
+    return node.get("class") == "CAST" and bool(node.get("try_cast"))
+
+
+def _names_cast(node: Json, binding: Binding) -> bool:
+    """Return whether a node names a subquery's `TRY_CAST(n AS DOUBLE) AS n`, which is no further use of `n`."""
+    column = binding.columns.get(id(node)) if _is_plain_column(node, binding) else None
+    if column is None or column.source is None or not column.source.is_exact:
+        return False
+    return all(_is_try_cast(origin.expression or {}) for origin in column.list_origins())
 
 
 def _is_plain_column(expression: Json, binding: Binding) -> bool:
@@ -192,6 +204,8 @@ def _iter_whole_tables(nodes: Sequence[Json], binding: Binding) -> Iterator[tupl
     def read_whole(query: Relation) -> None:
         for star in stars_by_query.pop(query, ()):
             excluded = {*map(fold_name, get_strings(star.node, "exclude_list"))}
+            if len(star.items) == 1:  # A replacement spells the columns that it uses.
+                excluded.update(fold_name(get_text(entry, "key")) for entry in get_nodes(star.node, "replace_list"))
             pending.extend((source, excluded) for source in star.items)
 
     tested = {id(_get_subquery(node)) for node in nodes if node.get("subquery_type") == "EXISTS"}

@@ -13,7 +13,7 @@ from store.query.planner import ScanPlan
 
 from ...checks.checklist import run_checks
 from ...checks.reads import FindInspector, ReadDescription
-from ...patterns.service import list_used_columns
+from ...patterns.service import list_uncast_columns, list_used_columns
 from ..analysis.used_columns import list_cast_only
 from ..binding.statement import Statement
 from ..binding.tables import TopicTable
@@ -102,15 +102,17 @@ def _omit_handled(
 ) -> list[TopicWarning]:
     """Omit the warnings about values that the statement accepts with TRY_CAST, or reads from an undeclared field."""
     statement = resolved.statement
-    cast_only = list_cast_only(statement, read.topic, read.columns or ())
-    for match in resolved.matches.values():
-        if match.topic == read.topic:
-            cast_only -= list_used_columns(match.plan, match.selection)
+    tables = [table for table, topic in statement.tables.items() if topic == read.topic]
+    matches = [match for match in resolved.matches.values() if match.topic == read.topic]
+    cast_only = frozenset(read.columns or ())
+    if tables or not matches:
+        cast_only = list_cast_only(statement, read.topic, cast_only)
+    for match in matches:
+        cast_only -= list_uncast_columns(match.plan, match.selection)
     warnings = omit_accepted(warnings, read.topic, read.columns, cast_only)
 
     if resolved.fields is None:
         return warnings
-    tables = [table for table, topic in statement.tables.items() if topic == read.topic]
     paths = [field.path for table in tables for field in resolved.fields.get_fields(table).values()]
     return omit_read_spellings(warnings, read.topic, paths)
 

@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.clients, pytest.mark.filterwarnings("ignore::timesplit
 LATER_MS = T0 + 1_000
 EARLIER = f"WHERE _ts < epoch_ms({LATER_MS})"
 ENVELOPE = {"schema": {"type": "struct", "fields": [{"field": "n", "type": "int64"}]}, "payload": {"n": 2}}
+MATCH = "SELECT * FROM casts MATCH_RECOGNIZE (ORDER BY _ts MEASURES count(*) AS c PATTERN (A) DEFINE A AS {})"
 
 
 def fill(user, topic, schema, earlier, later, **options):
@@ -46,6 +47,13 @@ def test_mistyped_value_is_accepted_by_the_cast_in_the_message(user):
     user.provoke("mistyped_value", "SELECT * FROM worded")
 
 
+def test_the_cast_in_the_message_keeps_the_fractions_of_a_long_that_widens_later(user):
+    fill(user, "widens", {"n": "long"}, {"n": 1}, {"n": "many"}, configs={"schema.guessed": '["n"]'})
+    cast = find_call("TRY_CAST", user.provoke("mistyped_value", "SELECT sum(n) FROM widens"))
+    user.insert("widens", [{"n": 0.25}])
+    assert user.query(f"SELECT sum({cast}) FROM widens") == [(20.25,)]
+
+
 def test_mistyped_value_in_aggregate_names_remedies_that_work_there(user):
     fill(user, "summed", {"n": "long"}, {"n": 1}, {"n": "many"})
     with pytest.raises(UnreliableResultError, match=r"(?s)query with SQL.*strict=False"):
@@ -63,6 +71,16 @@ def test_mistyped_value_in_aggregate_names_remedies_that_work_there(user):
         ("SELECT * EXCLUDE (n, twice), TRY_CAST(n AS BIGINT) AS n FROM casts ORDER BY n", True),
         ("SELECT sum(TRY_CAST(twice AS BIGINT)) FROM casts", True),
         ("SELECT sum(TRY_CAST(n AS BIGINT)) FROM casts.__latest", True),
+        ("WITH c AS (SELECT TRY_CAST(n AS BIGINT) AS n FROM casts) SELECT sum(n) FROM c", True),
+        ("SELECT sum(n) FROM (SELECT * REPLACE (TRY_CAST(n AS BIGINT) AS n) FROM casts)", True),
+        ("SELECT * EXCLUDE (twice) REPLACE (TRY_CAST(n AS BIGINT) AS n) FROM casts", True),
+        (MATCH.format("TRY_CAST(n AS BIGINT) > 0"), True),
+        (MATCH.format("TRY_CAST(A.n AS DOUBLE) > coalesce(TRY_CAST(prev(n) AS DOUBLE), 0)"), True),
+        (MATCH.format("TRY_CAST(n AS BIGINT) > prev(n)"), False),
+        (MATCH.format("TRY_CAST(n AS BIGINT) > 0") + " WHERE c < (SELECT sum(n) FROM casts)", False),
+        ("SELECT sum(n) FROM (SELECT TRY_CAST(n AS BIGINT) AS n FROM casts UNION ALL SELECT n FROM casts)", False),
+        ("SELECT sum(n) FROM (SELECT *, TRY_CAST(n AS BIGINT) AS n FROM casts)", False),
+        ("SELECT sum(n) FROM (SELECT TRY_CAST(n + 1 AS BIGINT) AS n FROM casts)", False),
         ("SELECT sum(CAST(n AS BIGINT)) FROM casts", False),
         ("SELECT sum(TRY_CAST(n AS BIGINT)) FROM casts WHERE n > 0", False),
         ("SELECT sum(TRY_CAST(n AS BIGINT)), sum(twice) FROM casts", False),
@@ -110,6 +128,7 @@ def test_mistyped_parent_is_accepted_by_the_cast_in_the_message(user):
 def test_switched_envelope_is_read_with_both_paths(user):
     fill(user, "wrapped", {"n": "long"}, {"n": 1}, ENVELOPE)
     both = "SELECT sum(coalesce(n, payload.n)) FROM wrapped"
+    assert "TRY_CAST" not in user.provoke("switched_envelope", "SELECT sum(TRY_CAST(n AS BIGINT)) FROM wrapped")
     user.follow(user.provoke("switched_envelope", "SELECT sum(n) FROM wrapped"))
     assert query_strictly(user, both) == [(60,)]
 

@@ -9,7 +9,7 @@ import msgspec
 
 from sharding.topics.configs import reads_lines
 from store.decoding.connect_types import ENVELOPE_PAYLOAD
-from store.decoding.faults import Fault, split_key, toggle_envelope
+from store.decoding.faults import NO_READING_FAULTS, Fault, split_key, toggle_envelope
 from store.errors import InvalidSchemaError
 from store.inspection.causes import Unreadable
 from store.inspection.documents import show_value, to_printable
@@ -41,8 +41,6 @@ _CASTS: Final = {
     AttributeType.TIMESTAMP: ("times", "TIMESTAMPTZ"),
 }
 _STRINGS: Final = ("strings", "VARCHAR")
-_ACCEPTED: Final = frozenset((Fault.MISTYPED, Fault.UNREADABLE, Fault.MULTILINE, Fault.PARENT))
-"""The faults whose nulls TRY_CAST accepts."""
 
 
 def to_attribute(decoder: RecordDecoder, field: Field) -> Field:
@@ -247,7 +245,7 @@ def iter_fault_warnings(
             command = make_command(decoder, {one.path.text: one for one in (field, replace(field, path=path))})
             advice += "" if command is None else f" First run: {command}"
         affected = {name: fields[name]} if name else fields
-        if fault in _ACCEPTED:
+        if fault in NO_READING_FAULTS:
             casts = " and ".join(_format_try_cast(*item) for item in affected.items())
             advice += f" To accept the nulls, write {casts}."
         message = (
@@ -256,7 +254,7 @@ def iter_fault_warnings(
         )
         warning = _make_warning(decoder, code, [name] if name else [], replace(found, cause=cause), message, command)
         is_cast = all(decoder.fidelities[field.path].accepts_nulls for field in affected.values())
-        yield warning.to_advice() if is_cast and fault in _ACCEPTED else warning
+        yield warning.to_advice() if is_cast and fault in NO_READING_FAULTS else warning
 
 
 def _explain_mistyped(decoder: RecordDecoder, name: str, field: Field, record: SampledRecord) -> tuple[str, str]:

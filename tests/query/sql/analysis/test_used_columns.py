@@ -279,7 +279,7 @@ async def test_statements_with_stars_give_the_same_results_as_duckdb(tmp_path, s
 async def test_only_the_faults_of_used_columns_cause_warnings(tmp_path):
     async with view_node(tmp_path) as node:
         await node.create_source("u")
-        await node.write((0, {"s": "a", "n": 1, "x": "n/a"}))
+        await node.write((0, {"s": "a", "n": 1, "x": "many"}))
         await node.write((0, {"s": "a", "n": 1, "x": 1.5}), topic="u")
         for text, is_faulty in (
             ("WITH c AS (SELECT * FROM t) SELECT median(n) FROM c", False),
