@@ -450,7 +450,8 @@ class WarningCode(Enum):
         "blocked",
         Verdict.ERROR,
         "A problem has stopped a standby's copy, a mirror, or the mirror on which a materialized view depends.",
-        "See `timesplit mirror status` or `timesplit standby status`. The warning ends when the copy has caught up.",
+        "Resolve the problem that the message or `timesplit standby status` names. If the source is gone for good,"
+        " promote the copy with `--force`.",
     )
     MIRROR_BEHIND = Explanation(
         Area.DELAYS,
