@@ -54,7 +54,7 @@ AMBIGUOUS = (
     *("max(fee)::DOUBLE", "count(*) FILTER (fee = 10)", "count(*) FILTER (fee > '9.75')", "count(DISTINCT firmware)"),
     *("epoch_us(min(created_at))", "count(*) FILTER (qty = '6.5'«::DOUBLE»)", "count(*) FILTER (firmware = '2.10')"),
 )
-FAULTY = {"stock": "sum(stock)", "status": "count(*) FILTER (status = 'ok')", "device": "sum(device.battery)"}
+FAULTY = {"stock": "sum(stock)", "status": "max(status)", "device": "sum(device.battery)"}
 ORDER = "_ts«, _partition, _offset»"
 DESCENDING = "_ts DESC«, _partition DESC, _offset DESC»"
 
