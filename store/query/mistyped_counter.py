@@ -152,7 +152,7 @@ class MistypedCounter:
         file, changed = (run.file, run.decoded_names) if isinstance(run, EvolvedRun) else (run, ())
         if intersect(file.span, self._span).is_empty:
             return
-        stored = file.description.mistyped
+        stored = file.counted_faults
         unknown = tuple(
             key
             for key, name in self._columns.items()

@@ -69,6 +69,7 @@ from .metadata import RunMetadata
 from .parquet_schema import index_columns
 from .run_records import RunRecords
 from .series_reader import SeriesReader
+from .stored_faults import decode_faults
 from .tick_copy import PAGES_BYTES_MAX, TickCopy
 from .timestamp_units import in_milliseconds
 from .writer import DIGEST_MASK, compute_sha256
@@ -105,7 +106,8 @@ class RunFile:
         remote: ClosedFile | None = None,
     ) -> None:
         self.is_local = remote is None
-        self.mistyped = description.mistyped if description.counts_all_faults else None
+        self.counted_faults = description.mistyped and decode_faults(description.mistyped)
+        self.mistyped = self.counted_faults if description.counts_all_faults else None
         self._to_prefetch = remote if remote is not None and isinstance(remote, PrefetchableFile) else None
         self._path = path
         self._description = description

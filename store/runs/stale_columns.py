@@ -12,15 +12,17 @@ from ..model.fields import AttributeType
 from ..model.schema import Schema
 from ..model.summaries import EMPTY_ATTRIBUTE
 from .manifest import RunDescription, SplitManifest
+from .stored_faults import list_outdated_counts
 
 FIRST_CONVERTING_DECODER: Final = 3
 
 
 def find_stale_columns(manifest: SplitManifest) -> set[str]:
     """Return the columns that must be decoded again. Raises DamagedRunError."""
-    if manifest.reader >= FIRST_CONVERTING_DECODER:
-        return set()
     runs = [run for run in manifest.runs if run.row_count and run.mistyped != {}]
+    if manifest.reader >= FIRST_CONVERTING_DECODER:
+        # A merge by release 0.5 keeps the cells and their decoder's version, but may count the faults by its own rules.
+        runs = [run for run in runs if run.mistyped and list_outdated_counts(run.mistyped)]
     if not runs or (schema := manifest.schema) is None:
         return set()
     suspects = {name for run in runs for name in _list_suspects(run, schema)} - schema.computed.keys()

@@ -2,6 +2,7 @@
 
 import json
 import random
+from unittest.mock import patch
 
 import pytest
 
@@ -12,7 +13,10 @@ from store.decoding.faults import Fault
 from store.model.events import Record
 from store.model.queries import AggregateQuery, Function, Measure
 from store.model.schema import Schema
+from store.runs import writer
+from store.runs.manifest import MistypedCount
 from store.runs.stale_columns import find_stale_columns
+from store.runs.stored_faults import decode_faults
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.old_runs import seal_old_runs, sealing_without_conversion, to_format_7, to_format_8
@@ -101,8 +105,42 @@ async def test_the_faults_of_an_old_run_are_counted_by_the_present_rules(tmp_pat
             found = await node.node.streams.get("s").aggregate(AggregateQuery(measures=[Measure(Function.SUM, "x")]))
             assert {one.code: one.count for one in found.meta.warnings} == {"narrow_type": 2, "mistyped_value": 1}
             await node.merge_runs()
-        counts = list_manifests(node)[0].runs[0].mistyped
+        counts = decode_faults(list_manifests(node)[0].runs[0].mistyped)
         assert {key: one.count for key, one in counts.items()} == {Fault.NARROW + "x": 2, "x": 1}
+
+
+async def seal_new(node, values):
+    topic = node.node.topics.get("s")
+    await append_with_retry(lambda: node.node.partitions.get(topic, 0), make_records(values), node.node.now_ms)
+    await node.seal(topic)
+
+
+async def count_warnings(node):
+    found = await node.node.streams.get("s").aggregate(AggregateQuery(measures=[Measure(Function.SUM, "x")]))
+    return {one.code: one.count for one in found.meta.warnings}
+
+
+async def test_release_0_5_finds_narrow_numbers_under_the_name_of_their_column(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as node:
+        await create(node, {"x": "long"})
+        await seal_new(node, [1, "2", 2.5, "N/A", 3.5])
+        (manifest,) = list_manifests(node)
+        assert manifest.runs[0].mistyped["x"] == MistypedCount(2, 2, 4)
+        assert find_stale_columns(manifest) == set()
+        assert await count_warnings(node) == {"narrow_type": 2}
+
+
+async def test_faults_that_a_merge_of_release_0_5_has_counted_are_counted_again(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as node:
+        await create(node, {"x": "long"})
+        # Such a merge keeps the converted cells, and takes every value but the first for mistyped.
+        with patch.object(writer, "encode_faults", return_value={"x": MistypedCount(4, 1, 4)}):
+            await seal_new(node, [1, "2", 2.5, "N/A", "many"])
+        assert find_stale_columns(list_manifests(node)[0]) == {"x"}
+        for _ in range(2):
+            assert await count_warnings(node) == {"narrow_type": 1, "mistyped_value": 1}
+            await node.merge_runs()
+        assert find_stale_columns(list_manifests(node)[0]) == set()
 
 
 async def test_an_erasure_that_copies_stale_cells_leaves_them_stale(tmp_path):
