@@ -13,6 +13,7 @@ returns either the corrected column, or a `Loss` that names a wider field with w
 
 import json
 import math
+import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -23,6 +24,8 @@ from typing import Final, NamedTuple, cast
 import numpy as np
 
 from store.decoding.connect_types import INFINITE_DATES, INFINITE_TIMES
+from store.decoding.json_document import BLANKS
+from store.decoding.markers import MARKERS
 from store.decoding.part_readers import overlay_column
 from store.decoding.python_json_fields import INT64_MAX
 from store.decoding.stated_types import EXACT_DIGITS_MAX, NUMBERS, StatedType
@@ -54,6 +57,7 @@ _RULES: Final = TypeRules()
 _LONG_NUMBER: Final = r"^([-+0. ]*[1-9](\.?[0-9]){17}|-?[0-9]{16,}$)"
 _LEADING_ZERO: Final = "^0[0-9]"
 _LEADING_OR_TRAILING_ZERO: Final = r"^0[0-9]|\.[0-9]*0$"
+_MARKER: Final = f"(?i)^[{BLANKS}]*({'|'.join(map(re.escape, MARKERS))})[{BLANKS}]*$"
 
 
 class Loss(NamedTuple):
@@ -105,7 +109,7 @@ class Fidelity:
     @property
     def is_only_computed(self) -> bool:
         """Whether the statement computes with the values, and neither returns, casts nor spells them."""
-        other_uses = self.use & ~(Use.ORDER | Use.NUMBER)
+        other_uses = self.use & ~(Use.ORDER | Use.NUMBER | Use.OPERAND)
         return other_uses is Use.ARITHMETIC
 
     @property
@@ -126,6 +130,11 @@ class Fidelity:
             return Use.ORDER in self.use and Use.DOCUMENT not in self.use
         return field.kind is not AttributeType.JSON and not self.needs_text
 
+    def _clears_markers(self, field: Field) -> bool:
+        """Return whether a field of text holds numbers, among which "N/A" would be counted and be the greatest."""
+        holds_numbers = field.kind is AttributeType.STRING and self.longest is not None and not self.is_identifier
+        return holds_numbers and not self.use & (Use.TEXT | Use.DOCUMENT)
+
     def _checks_quoted(self, field: Field) -> bool:
         return self.has_quoted and field.kind in NUMBERS and not self.is_numeric
 
@@ -145,7 +154,7 @@ class Fidelity:
         stated = self.stated and (self.stated.is_date, self._is_decimal)
         # The use decides whether a rounded number is a loss. Without one, statements with any use share the result.
         rounded = self.rounded and (self.rounded, self.use)
-        other_types = self.has_quoted, self._checks_quoted(field), self.keeps_type(field)
+        other_types = self.has_quoted, self._checks_quoted(field), self.keeps_type(field), self._clears_markers(field)
         return field, stated, self.number_unit, self.has_far_time, is_document, rounded, other_types
 
     def observe(self, field: Field, load: Callable[[], Column]) -> None:
@@ -177,6 +186,8 @@ class Fidelity:
         is_json_as_text = field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use
         if is_json_as_text and _has_json_string(column):
             return _unquote_strings(column)
+        if self._clears_markers(field):
+            return _clear_markers(column)
 
         loss = None
         if probes:
@@ -331,6 +342,20 @@ def _widen_for_codes(field: Field) -> Field:
 
 def _widen_for_times(field: Field, unit: TimeUnit, *, has_far_time: bool = False) -> Field:
     return _widen(field, ColumnFacts(counts=Counter([CellKind.TIME]), time_unit=unit, has_far_time=has_far_time))
+
+
+def _clear_markers(texts: Column) -> Column:
+    import pyarrow.compute as pc
+
+    is_marker = pc.fill_null(pc.match_substring_regex(to_arrow_array(texts), _MARKER), False)
+    if not pc.any(is_marker).as_py():
+        return texts
+    is_null = np.asarray(is_marker, np.bool_)
+    if texts.is_null is not None:
+        is_null = is_null | texts.is_null
+    codes = texts.values.copy()
+    codes[is_null] = 0
+    return Column(codes, is_null, texts.dictionary)
 
 
 def _has_json_string(column: Column) -> bool:

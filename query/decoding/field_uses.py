@@ -20,6 +20,8 @@ class Use(Flag):
     """The column is used in none of the ways above. For example, it is returned or grouped."""
     NUMBER = auto()
     """An expression may not accept text. This is assumed of every function that is not known to accept it."""
+    OPERAND = auto()
+    """An operator or a function such as `sum` computes with the values. Unlike a comparison, it rejects text."""
     SPELLING = auto()
     """The values are read as text, or equated with it."""
     TEXT = auto()

@@ -48,6 +48,17 @@ _HINTS: Final = (
         "To compare a timestamp with epoch milliseconds, write epoch_ms(_ts) > 1792800000000.",
     ),
     (
+        re.compile(
+            rf"Binder Error: No function matches [^']*'(?:date_trunc|date_part|time_bucket)\(\w+, {_NUMBER}[,)]"
+            r"|Conversion Error: Could not convert string '\d{4}-\d\d-\d\d[^']*' to (?:INT64|DOUBLE)"
+        ),
+        "If t is an epoch time, write to_timestamp(t) for seconds, or to_timestamp(t / 1000.0) for milliseconds.",
+    ),
+    (
+        re.compile(rf"Binder Error: No function matches [^']*'(?:to_timestamp\({_TIME}\)|/\({_TIME}, {_NUMBER}\))"),
+        "The column is already a timestamp, so use it as it is. For its milliseconds since 1970, write epoch_ms(t).",
+    ),
+    (
         re.compile(r"Conversion Error: Could not convert Timestamp to higher precision"),
         "Nanoseconds cover the years 1677 to 2262. To combine such a column t with other times, write t::TIMESTAMPTZ.",
     ),

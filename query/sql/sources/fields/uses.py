@@ -27,6 +27,7 @@ INEQUALITY: Final = re.compile(r"COMPARE_(LESS|GREATER|BETWEEN|NOT_BETWEEN)")
 """Matches the start of the node type of each comparison by size."""
 _NUMBER_TYPE: Final = re.compile(r"U?(TINY|SMALL|BIG|HUGE)?INT(EGER|[0-9]*)|BIGNUM|DECIMAL|DOUBLE|FLOAT.?|NUMERIC|REAL")
 _AS_TEXT: Final = Use.SPELLING | Use.TEXT
+_PERCENTILES: Final = frozenset(("percentile_cont", "quantile_cont"))
 
 
 def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:
@@ -90,7 +91,7 @@ def _classify(node: Json) -> tuple[Use, list[Json]]:
     if function in JSON_FUNCTIONS or is_arrow:
         return Use.DOCUMENT, [get_node(node, "lhs"), *get_arguments(node)]
     if Trait.ARITHMETIC in traits:
-        return Use.ARITHMETIC, get_arguments(node)
+        return Use.ARITHMETIC, _list_computed(node)
     if INEQUALITY.match(get_text(node, "type")):
         operands = list_alike(node)
         use = Use.ARITHMETIC if any(map(_is_short_number, operands)) else Use.ORDER
@@ -104,6 +105,13 @@ def _classify(node: Json) -> tuple[Use, list[Json]]:
         keys += get_arguments(node)[1:2]
     use = Use.ORDER if keys else Use.OTHER
     return use, keys
+
+
+def _list_computed(call: Json) -> list[Json]:
+    """Return the operands of arithmetic. Those of `percentile_cont` are in its clause WITHIN GROUP."""
+    is_percentile = _get_name(call) in _PERCENTILES
+    keys = list_sort_keys([get_node(call, "order_bys")]) if is_percentile else []
+    return [*get_arguments(call), *keys]
 
 
 def _classify_cast(node: Json) -> Use:
@@ -122,7 +130,7 @@ def _get_cast_name(node: Json) -> str:
 
 def _find_needs(expressions: Sequence[Json], binding: Binding) -> dict[Use, list[Json | Column]]:
     """Return the values that must be numbers, those whose spelling matters, and those that ORDER BY ALL sorts."""
-    needs: dict[Use, list[Json | Column]] = {Use.NUMBER: [], Use.SPELLING: [], _AS_TEXT: [], Use.ORDER: []}
+    needs: dict[Use, list[Json | Column]] = defaultdict(list)
     for expression in expressions:
         need, operands = _classify_need(expression)
         if need is not Use.NONE:
@@ -142,9 +150,11 @@ def _classify_need(node: Json) -> tuple[Use, list[Json]]:
         return _AS_TEXT, [get_node(node, "child")]
 
     use, _ = _classify(node)
-    is_classified = use is Use.DOCUMENT or Trait.ARITHMETIC in traits or INEQUALITY.match(node_type)
+    is_classified = use is Use.DOCUMENT or INEQUALITY.match(node_type)
     if is_classified:
         return Use.NONE, []
+    if Trait.ARITHMETIC in traits:
+        return Use.OPERAND, _list_computed(node)
     if Trait.READS_SPELLING in traits:
         return _AS_TEXT, get_arguments(node)
 

@@ -106,8 +106,9 @@ def needs_numbers(fidelity: Fidelity, counts: ValueCounts, *, has_words: bool, i
     if is_mixed or is_really_mixed(counts) or not counts.value_count:
         return True
     has_mostly_numbers = fidelity.longest is not None or not has_words
-    # A statement that also returns numbers in quotes gets them as they are written.
-    return has_mostly_numbers and (fidelity.is_only_computed or counts.converted_count > 0)
+    # A statement that compares numbers in quotes and also returns them gets them as they are written.
+    rejects_text = Use.OPERAND in fidelity.use and not fidelity.use & (Use.TEXT | Use.DOCUMENT)
+    return has_mostly_numbers and (fidelity.is_only_computed or rejects_text or counts.converted_count > 0)
 
 
 def needs_text(fidelity: Fidelity, counts: ValueCounts) -> bool:

@@ -201,3 +201,31 @@ async def test_an_identifier_has_the_order_of_most_of_its_values(tmp_path):
         pairs = [("9", 9), ("10", 10), ("11", 11), (12, "12")]
         await topics.produce("t", [{"order_id": quoted, "user_id": bare} for quoted, bare in pairs])
         assert await run(topics, "SELECT max(order_id), max(user_id) FROM t") == ([("9", 12)], [])
+
+
+async def test_a_marker_is_null_among_numbers_that_are_all_in_quotes(tmp_path):
+    delays = ("15", "NA", "20", "", "40", " #N/A ", "30")
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"delay": delay, "gate_id": delay} for delay in delays])
+        for text, expected in {
+            "max(delay), count(delay), count_if(delay IS NULL) FROM t": ("40", 4, 3),
+            "delay FROM t ORDER BY delay DESC NULLS LAST LIMIT 1": ("40",),
+            "max(delay::DOUBLE) FROM t": (40,),
+            "count(*) FROM t WHERE delay = 20": (1,),
+            "delay FROM t WHERE delay > 30": ("40",),
+            "count(*) FROM t WHERE delay = 'NA'": (1,),
+            "count(delay::VARCHAR), count(gate_id) FROM t": (7, 7),
+        }.items():
+            assert await run(topics, f"SELECT {text}") == ([expected], []), text
+
+
+async def test_numbers_in_quotes_need_no_cast_in_a_statement_that_computes_with_them(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"delay": delay} for delay in ("5", "NA", "10", "120")])
+        for text, expected in {
+            "sum(delay), count(delay) FROM t": (135, 3),
+            "percentile_cont(0.5) WITHIN GROUP (ORDER BY delay) FROM t": (10,),
+            "delay, delay * 60 FROM t ORDER BY delay DESC NULLS LAST LIMIT 1": (120, 7200),
+            "avg(minutes) FROM (SELECT delay AS minutes FROM t)": (45,),
+        }.items():
+            assert await run(topics, f"SELECT {text}") == ([expected], []), text
