@@ -32,6 +32,7 @@ from store.inspection.column_facts import CellKind, ColumnFacts
 from store.inspection.column_types import QuotedNumbers, TypeRules, choose_declaration, is_text_for_numbers
 from store.inspection.documents import parse_number
 from store.inspection.field_inference import has_label_name
+from store.inspection.verdicts import STRAY_PERCENT_MAX
 from store.model.declarations import Declaration
 from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType, Field, TimeUnit
@@ -340,7 +341,7 @@ class TextColumn:
         self._is_mixed = hints.is_mixed
         self._is_local = hints.is_local
         kinds = tuple(ValueKind) if self._declared is None else _KINDS[self._declared]
-        if hints.unit is not None or hints.is_number_text:
+        if forms is None and (hints.unit is not None or hints.is_number_text):
             kinds = (ValueKind.NUMBER,)
         forms = forms or list_value_formats(hints.dates)
         self._candidates = [_Candidate(form, hints.new_numbers()) for form in forms if form.kind in kinds]
@@ -721,9 +722,15 @@ class TypedColumn:
         self._is_local = hints.is_local
         self._numbers = hints.new_numbers()
         text_hints = ColumnHints(
-            is_event_time=hints.is_event_time, is_local=hints.is_local, dates=hints.dates, now_s=hints.now_s
+            is_event_time=hints.is_event_time,
+            unit=hints.unit,
+            is_local=hints.is_local,
+            dates=hints.dates,
+            now_s=hints.now_s,
         )
-        self._texts = TextColumn(name, locate, text_hints, forms=get_time_formats(hints.dates))
+        # Digits in quotes are epoch times only if the user has named the column as the event time.
+        number_forms = [POINT] if hints.is_event_time else []
+        self._texts = TextColumn(name, locate, text_hints, forms=[*number_forms, *get_time_formats(hints.dates)])
         self._first_rows: dict[AttributeType | None, int] = {}
         # The facts of the strings for as long as all of them may be quantities.
         may_be_quantity = may_quote_numbers and hints.kind is None and not has_label_name(FieldPath((name,)))
@@ -802,6 +809,8 @@ class TypedColumn:
             self._finalize_strings(conventions)
         elif self._has_only_markers:
             del self.facts.counts[CellKind.TEXT]
+        elif self._is_text_with_stray_numbers():
+            self.facts.counts[CellKind.TEXT] += self.facts.counts.pop(CellKind.NUMBER)
         # A column with several kinds of values gets no attribute. SQL still reads it as an undeclared field.
         has_one_kind = len(self.facts.kinds) == 1 and CellKind.CONTAINER not in self.facts.kinds
         self.declaration = choose_declaration(self.facts, _TYPED_RULES) if has_one_kind else None
@@ -810,6 +819,13 @@ class TypedColumn:
         if self._declared is not None and not self._is_mixed:
             is_widening = self._declared is _LONG and self._may_widen and not self.facts.rounds_integer
             self._check_declared(_DOUBLE if is_widening else self._declared)
+
+    def _is_text_with_stray_numbers(self) -> bool:
+        """Return whether a few numbers are among words, as 1984 is among titles. A string attribute reads them all."""
+        if self.facts.kinds != {CellKind.TEXT, CellKind.NUMBER} or self._quoted is not None or self._texts.is_rfc3339:
+            return False
+        number_count, value_count = self.facts.counts[CellKind.NUMBER], self.facts.counts.total()
+        return 100 * number_count <= STRAY_PERCENT_MAX * value_count
 
     def _finalize_strings(self, conventions: Mapping[str, str]) -> None:
         try:
@@ -851,6 +867,8 @@ class TypedColumn:
 
     @property
     def unit(self) -> str | None:
+        if set(self._first_rows) == {AttributeType.STRING}:
+            return self._texts.unit
         is_number = set(self._first_rows) <= {_LONG, _DOUBLE} and not self._numbers.are_days
         return self._numbers.unit if is_number else None
 
@@ -921,7 +939,7 @@ class TypedColumn:
         cells = _decode_cells(cells)
         kind = to_attribute_type(cells.type)
         if kind is AttributeType.STRING:
-            return lacks_zone(cells.cast(pa.string()))
+            return self._texts.lacks_zone(cells.cast(pa.string()))
         is_zoned = pa.types.is_timestamp(cells.type) and cells.type.tz is not None
         is_epoch = kind in {_LONG, _DOUBLE} and self._numbers.calendar_width is None
         return pa.repeat(False, len(cells)) if is_zoned or is_epoch else None

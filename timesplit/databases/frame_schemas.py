@@ -112,8 +112,22 @@ def _try_to_arrow_table(given: Any) -> "pa.Table | None":  # noqa: ANN401 - any 
     if not is_table(given):
         return None
     if (table := try_to_table(given, None, None, keeps_unnamed=False)) is None:
-        raise InvalidSchemaError("A column of the frame has values of several types. Convert it with astype().")
+        raise InvalidSchemaError(_describe_mixed_column(given))
     return table
+
+
+def _describe_mixed_column(frame: Any) -> str:  # noqa: ANN401 - a pandas frame, which is imported on demand
+    import pyarrow as pa
+
+    for name, cells in frame.items():
+        try:
+            pa.array(cells, from_pandas=True)
+        except pa.ArrowInvalid, pa.ArrowTypeError:
+            return (
+                f"The column {name!r} of the frame has values of several types. Convert it with pandas.to_numeric(),"
+                f" or with frame.astype({{{name!r}: 'string'}})."
+            )
+    return "The index of the frame has values of several types. Convert it with astype()."
 
 
 def _try_to_field(name: str, kind: Any) -> "pa.Field[Any] | None":  # noqa: ANN401 - any library's type

@@ -380,3 +380,16 @@ def test_an_unquoted_decimal_comma_is_not_taken_for_row_names():
     content = b'"id","time","price"\n"1","2020-01-01 10:00:00",1,5\n"2","2020-01-01 11:00:00",2,5\n'
     with pytest.raises(FileError):
         read_file(content, ReadOptions())
+
+
+@pytest.mark.parametrize(
+    ("text", "unit", "expected_ms"),
+    [
+        ("1402943314", None, 1402943314_000),
+        ("86400", "s", 86400_000),
+        ("2026-01-05T09:30:00Z", "s", ms(2026, 1, 5, 9, 30)),
+    ],
+)
+def test_the_event_time_of_json_may_be_an_epoch_number_in_quotes(text, unit, expected_ms):
+    content = f'{{"played": "{text}", "v": 1}}\n'.encode()
+    assert read_times(content, ReadOptions(time="played", unit=unit)) == [expected_ms]

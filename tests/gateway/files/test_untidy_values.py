@@ -27,6 +27,8 @@ def read_values(values, **options):
         (["NA", "US"], "string"),
         (["NA", ""], "string"),
         ([1, "N/A", "many"], None),
+        (["Dune"] * 99 + [1984], "string"),
+        (["2026-01-05T09:30:00Z"] * 99 + [1767605400000], None),
     ],
 )
 def test_markers_do_not_decide_the_type_of_a_column(values, declaration):

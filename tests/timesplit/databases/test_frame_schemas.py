@@ -64,7 +64,7 @@ def test_a_frame_declares_the_attributes_that_its_parquet_file_does():
     [
         ({"tags": pl.List(pl.String)}, "'tags'.*'json'"),
         (pd.DataFrame({"note": [{}]}).dtypes, "object of note"),
-        (pd.DataFrame({"mixed": [1, "a"]}), "several types"),
+        (pd.DataFrame({"mixed": [1, "a"]}), "'mixed'.*several types"),
         (pa.schema({"blob": pa.binary()}), "blob"),
         (["a"], "not list"),
     ],
