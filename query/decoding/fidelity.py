@@ -86,6 +86,9 @@ class Fidelity:
     """Whether a field of numbers is known to have some in quotes."""
     shape: str | None = None
     """A pattern that all numbers of a text field have matched since it was set."""
+    watches_words: bool = False
+    word: str | None = None
+    """A value of a text field that is neither a number nor a marker, if one was read while it `watches_words`."""
     has_far_time: bool = False
     """Whether a finite time is beyond the range of nanoseconds."""
 
@@ -165,6 +168,9 @@ class Fidelity:
             other_shapes = _iter_matches(load(), NUMBER, excluded=self.shape)
             if any(other_shapes):
                 self.shape = None
+        if self.watches_words and self.word is None and self._clears_markers(field):
+            words = _iter_matches(load(), "", excluded=f"({NUMBER})|({_MARKER})")
+            self.word = next((text for _, text in words), None)
 
     def list_probes(self, field: Field) -> list[Field]:
         """Return the other ways in which a field must be decoded. `restore` expects their columns in this order."""

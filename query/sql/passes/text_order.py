@@ -23,6 +23,7 @@ from typing import Final, NamedTuple, cast
 
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError
+from store.inspection.documents import show_value
 
 from ...decoding.fidelity import Fidelity
 from ...number_texts import NUMBER, choose_cast
@@ -96,6 +97,9 @@ def watch_shapes(resolver: FieldResolver, binding: Binding) -> bool:
     """Return whether a statement orders quoted numbers. The scans then note the shapes of those. Blocks."""
     ordered = [field for ordering in _iter_orderings(binding) for field in _trace_fields(resolver, ordering, binding)]
     for field in ordered:
+        # Digits beside words may be labels, such as "1", "2" and "3+". A mixed field gets `mixed_types` instead.
+        is_quantity = not (field.longest or "").isdigit()
+        field.watches_words = is_quantity and not resolver.is_mixed(field)
         field.shape = _make_shape(field.longest)
     return bool(ordered)
 
@@ -162,7 +166,8 @@ class OrderCheck:
 
     def may_differ(self) -> bool:
         """Return False if the rows that have been read so far are known to have the same order in both meanings."""
-        return any(map(self._mixes_shapes, self._orderings))
+        has_words = any(field.word is not None for field in self.fields)
+        return has_words or any(map(self._mixes_shapes, self._orderings))
 
     async def compare(self, executor: StatementExecutor, parameters: Sequence[object] | Mapping[str, object]) -> None:
         """Run both meanings, which changes the draft's tree and ends its running query.
@@ -203,6 +208,11 @@ class OrderCheck:
 
         # The first run reads all the records that the statement needs, so the shapes are known only after it.
         text_digest = await run_whole_statement(partial(compute_digest, is_numeric=False))
+        for field, name in self.fields.items():
+            # Both runs would order such a value after all numbers, so they would agree that it is the greatest.
+            if field.word is not None:
+                cause = f"The values of {name} are numbers in text, but some are words such as {show_value(field.word)}"
+                raise InvalidQueryError(f"{cause}, so their order is unknown. TRY_CAST makes those null. {remedy}")
         clause = await executor.run(lambda _: self._find_doubtful_clause())
         if clause:
             cause = f"{subject}, and their order as numbers may give a different result in {clause}"

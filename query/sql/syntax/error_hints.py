@@ -59,6 +59,10 @@ _HINTS: Final = (
         "The column is already a timestamp, so use it as it is. For its milliseconds since 1970, write epoch_ms(t).",
     ),
     (
+        re.compile(r"Conversion Error: Could not convert string .* to (?:INT\d+|DOUBLE|DECIMAL)"),
+        "To get null for text that is not a number, write TRY_CAST(x AS DOUBLE). To match a code, quote it: '10001'.",
+    ),
+    (
         re.compile(r"Conversion Error: Could not convert Timestamp to higher precision"),
         "Nanoseconds cover the years 1677 to 2262. To combine such a column t with other times, write t::TIMESTAMPTZ.",
     ),

@@ -125,6 +125,14 @@ class FieldResolver:
                 found[field] = column
         return found
 
+    def is_mixed(self, fidelity: Fidelity) -> bool:
+        """Return whether a field is text only because no other type holds its values."""
+        return any(
+            search.decoder.fidelities[search.found[name].field.path] is fidelity
+            for search in self._searches.values()
+            for name in search.mixed
+        )
+
     def has_far_time(self, table: str, column: str) -> bool:
         field = self.get_fields(table).get(column)
         return field is not None and self._get_search(table).decoder.fidelities[field.path].has_far_time

@@ -26,6 +26,7 @@ def find_hint(clause: str, *parameters: object) -> str | None:
         (["WHERE epoch_ms(_ts) > '2026-01-05'"], "to_timestamp(t)"),
         (["SELECT to_timestamp(_ts / 1000)"], "already a timestamp"),
         (["SELECT to_timestamp(_ts)"], "already a timestamp"),
+        (["WHERE decode(_key) = 10001"], "TRY_CAST"),
         (["WHERE _key.id = 7"], "from _key.NAME"),
         (["WHERE t._VALUE.id = 7"], "its name as a column"),
         (["WHERE decode(_value) LIKE '%a%'"], "its name as a column"),

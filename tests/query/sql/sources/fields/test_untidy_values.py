@@ -9,6 +9,7 @@ import pyarrow as pa
 import pytest
 
 from query.sql.sources.fields import resolver, search
+from store.errors import InvalidQueryError
 from store.inspection.verdicts import fails_by_default
 from store.model.schema import Schema
 from store.query import record_blocks
@@ -229,3 +230,19 @@ async def test_numbers_in_quotes_need_no_cast_in_a_statement_that_computes_with_
             "avg(minutes) FROM (SELECT delay AS minutes FROM t)": (45,),
         }.items():
             assert await run(topics, f"SELECT {text}") == ([expected], []), text
+
+
+async def test_a_word_among_numbers_in_quotes_is_not_their_maximum(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"rain": rain} for rain in ("0.1", "0.4", "trace", "0.2", "NA")])
+        await topics.produce("flats", [{"rooms": rooms} for rooms in ("1", "2", "3+")])
+        for text in ("max(rain) FROM t", "rain FROM t ORDER BY 1 DESC"):
+            with pytest.raises(InvalidQueryError, match=r"trace.*TRY_CAST"):
+                await run(topics, f"SELECT {text}")
+        for text, expected in {
+            "max(TRY_CAST(rain AS DOUBLE)) FROM t": 0.4,
+            "max(CAST(rain AS VARCHAR)) FROM t": "trace",
+            "max(rain) FROM t WHERE rain NOT IN ('trace', 'NA')": "0.4",
+            "max(rooms) FROM flats": "3+",
+        }.items():
+            assert await run(topics, f"SELECT {text}") == ([(expected,)], []), text
