@@ -3,7 +3,8 @@
 Only versions of the same record type are compared, because a topic may have several types with different fields.
 Protobuf has no aliases, so a message that may be a renamed one is compared too, and the user decides.
 
-A field that some versions simply lack was added or removed, which is ordinary evolution. Its warning is advice.
+A field that some versions simply lack was added or removed, which is ordinary evolution. Its warning is advice, unless
+the field has a default: a reader must then use that (Avro, "Schema Resolution"; protobuf.dev, "Default Field Values").
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
@@ -232,7 +233,8 @@ def _compare(
         cause = _SOURCE_CHANGE + cause
     code = WarningCode.EVOLVED_TYPE if is_type_change else WarningCode.EVOLVED_FIELD
     having = [case for cases in then.values() for case in cases if case.is_found]
-    is_ordinary = is_absence and all(_is_plain_absence(new, having) for _, _, new in wrong)
+    is_rightly_null = not any(old.is_found or new.has_default for _, old, new in wrong)
+    is_ordinary = is_absence and is_rightly_null and all(_is_plain_absence(new, having) for _, _, new in wrong)
     # Without a command, no declaration of this attribute would end an error.
     finding = _Finding(code, state, cause, advice, command, affects_result=not is_ordinary and command is not None)
     return _make_warning(topic, schema, column, affected, finding, len(roots))

@@ -152,7 +152,7 @@ class WarningCode(Enum):
         "missing",
         Verdict.ERROR,
         "Some Avro or Protobuf schemas lack an attribute's field, or have renamed it or its enum symbols. A field"
-        " that was only added or removed gives advice.",
+        " without a default that was only added or removed gives advice.",
         "Run the warning's command, which declares the attribute for all versions.",
     )
     EVOLVED_TYPE = Explanation(

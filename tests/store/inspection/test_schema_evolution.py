@@ -579,3 +579,18 @@ def test_googles_common_types_are_decoded():
     for one in (expand_names(declared), bind(declared, cache)):
         found = decode(one, cache, prefix(1) + b"\0" + b"".join(parts) + b"\x28\x01\x30\x63")
         assert found == {name: [value] for name, (_, value) in expected.items()}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "affects_result"),
+    [
+        (proto(M={"id": (1, "INT64")}), proto(M={"id": (1, "INT64"), "n": (2, "INT64")}), True),
+        (proto("proto2", M={"id": (1, "INT64")}), proto("proto2", M={"id": (1, "INT64"), "n": (2, "INT64")}), False),
+        (proto("proto2", M={"n": (1, "INT64")}), proto("proto2", M={"net": (1, "INT64"), "n": (2, "INT64")}), True),
+        (record(n="long"), record(net={"type": "long", "aliases": ["n"]}, n="long"), True),
+    ],
+    ids=["added with a default", "added without a default", "name reused in Protobuf", "name reused in Avro"],
+)
+def test_an_absent_field_is_advice_only_if_the_attribute_is_rightly_null(old, new, affects_result):
+    (warning,) = warn({"n": "long"}, cache_of(old, new))
+    assert warning.affects_result is affects_result

@@ -53,6 +53,20 @@ def test_an_added_optional_field_is_advice(user):
         assert user.database.sql("SELECT count(tip) AS n FROM extended", strict=True).to_pylist() == [{"n": 20}]
 
 
+def test_evolved_field_is_an_error_if_an_added_field_would_be_null_instead_of_its_default(user):
+    extended = make_record(id="long", qty={"type": "long", "default": 1})
+    fill(user, "defaulted", {"qty": "long"}, (make_record(id="long"), {"id": 1}), (extended, {"id": 1, "qty": 2}))
+    assert user.query(f"SELECT sum(qty) FROM defaulted {LATER}") == [(40,)]
+    user.follow(user.provoke("evolved_field", "SELECT sum(qty) FROM defaulted"))
+    assert user.query("SELECT sum(qty) FROM defaulted") == [(60,)]
+
+
+def test_an_undeclared_field_has_its_default_in_older_records(user):
+    extended = make_record(id="long", qty={"type": "long", "default": 1})
+    fill(user, "undeclared", {"id": "long"}, (make_record(id="long"), {"id": 1}), (extended, {"id": 1, "qty": 2}))
+    assert user.query("SELECT sum(qty) FROM undeclared") == [(60,)]
+
+
 def test_evolved_type_is_corrected_by_its_command(user):
     versions = (make_record(city="bytes"), {"city": b"Rome"}), (make_record(city="string"), {"city": "Rome"})
     fill(user, "retyped", {"city": "string"}, *versions)
