@@ -127,6 +127,9 @@ def explain_obstacle(node: NodeApi, warning: TopicWarning) -> TopicWarning:
         obstacle = "A standby cannot widen an attribute, so run this query or the command below on the primary."
     else:
         obstacle = "It does not widen by itself if a double would round one of its integers beyond 2^53."
+    # The snapshot of a view's current rows repeats the warnings of the queries that computed them.
+    if obstacle in warning.message:
+        return warning
     # The command must end the message.
     summary, _, rest = warning.message.partition(". ")
     return msgspec.structs.replace(warning, message=f"{summary}. {obstacle} {rest}")

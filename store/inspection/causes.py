@@ -25,6 +25,7 @@ from .documents import as_list, as_number, as_object, is_declarable, iter_member
 from .time_units import UNIT_NAMES, declared_unit, guess_unit
 
 _SEPARATORS: Final = re.compile(r"[\s_-]")
+_NUMBER: Final = re.compile(r"\d[\d.,]*")
 # Comparing names for similarity takes about 20 µs for each.
 _SIMILAR_NAMES_MAX: Final = 200
 _EXPECTED: Final = {
@@ -73,9 +74,15 @@ def diagnose(
     """
     causes = [_explain(field, one, taken, has_values=has_values) for one in documents]
     counts = Counter((one.kind, one.fix) for one in causes)
-    index = max(
-        range(len(causes)), key=lambda at: (causes[at].fix is not None, counts[causes[at].kind, causes[at].fix])
-    )
+    # Values such as "104.25 EUR" and "7 EUR" have one shape, and are a better example than a single "oops".
+    shapes = [_NUMBER.sub("0", cause.text) for cause in causes]
+    shape_counts = Counter(shapes)
+
+    def rank(at: int) -> tuple[bool, int, int]:
+        cause = causes[at]
+        return cause.fix is not None, counts[cause.kind, cause.fix], shape_counts[shapes[at]]
+
+    index = max(range(len(causes)), key=rank)
     if (fix := causes[index].fix) is None:
         return index, causes[index]
     # The fix has to suit the other examples too, as when "3" is followed by "2.5".

@@ -6,6 +6,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from query.checks.widening import explain_obstacle, try_widen
 from sharding.api.node import NodeApi
 from sharding.api.streams import DecodeFailureDescription
 from sharding.services.stream_access import open_stream
@@ -20,10 +21,15 @@ def decode_failures_handler(node: NodeApi) -> Callable[[Request], Awaitable[Resp
         """List undecodable records, and warnings about attributes."""
         stream = await open_stream(node, request.path_params["topic"])
         inspection = await stream.inspect()
+        # The next query would widen a guessed attribute, so its user must not be asked to do that.
+        if await try_widen(node, inspection.warnings):
+            stream = await open_stream(node, request.path_params["topic"])
+            inspection = await stream.inspect()
+        warnings = [explain_obstacle(node, warning) for warning in inspection.warnings]
         return JSONResponse(
             {
                 "unread": [_failure_json(one) for one in await stream.list_decode_failures()],
-                "warnings": msgspec.to_builtins(inspection.warnings),
+                "warnings": msgspec.to_builtins(warnings),
                 "sampled": inspection.counts.record_count,
                 "attributes": {name: inspection.counts.get(name)._asdict() for name in inspection.columns},
             }

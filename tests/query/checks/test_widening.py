@@ -5,6 +5,7 @@ import json
 import pytest
 
 from query.checks.sealed_widening import SealedWidener
+from query.checks.widening import explain_obstacle
 from query.sql.binding.postgres.dialect import DIALECT, PostgresDialect
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.topics.configs import GUESSED
@@ -57,6 +58,7 @@ async def test_an_attribute_that_cannot_widen_keeps_its_warning_with_the_reason(
         assert (warning.code, get_declared(one, "t")["n"]) == ("narrow_type", "long")
         assert "round" in warning.message
         assert warning.message.endswith(warning.command)
+        assert explain_obstacle(one.node, warning) == warning
 
 
 async def test_a_sealed_fraction_widens_its_attribute_without_a_query(tmp_path):

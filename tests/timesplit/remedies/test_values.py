@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from tests.support.sql_clients import REJECTIONS, connect_clients
 from timesplit import Record
 from timesplit.errors import UnreliableResultError
 
@@ -176,3 +177,17 @@ def test_optional_fields_and_one_odd_spelling_fail_no_query(user):
     user.fill("untidy", [*trades, {"Note": "b"}], schema={"t": "long", "note": "string", "never": "long"})
     assert query_strictly(user, "SELECT sum(t), count(never) FROM untidy") == [(20, 0)]
     assert user.query("SELECT count(note) FROM untidy") == [(20,)]
+
+
+def test_the_example_of_mistyped_values_is_typical_and_not_a_newer_stray(user):
+    prices = [{"price": f"{number}.25 EUR"} for number in range(30)]
+    user.fill("typical", [{"price": 1}, *prices, {"price": "oops"}], schema={"price": "double"}, partitions=1)
+    assert "EUR" in user.provoke("mistyped_value", "SELECT sum(price) FROM typical")
+
+
+def test_adbc_gets_a_legible_error_by_default(user):
+    user.fill("flown", [{"price": "many"}] * 20, schema={"price": "double"})
+    with connect_clients(user.node, strict=None) as clients, pytest.raises(REJECTIONS, match="INVALID_ARG") as raised:
+        clients["flight"]("SELECT sum(price) FROM flown")
+    assert "(100 percent)" in str(raised.value)
+    assert "%!" not in str(raised.value)
