@@ -222,6 +222,7 @@ class SplitAnswer(msgspec.Struct):
     first_number: int
     has_schema: bool
     has_field_ids: bool
+    has_narrow_numbers: bool
     has_missed_erasures: bool
     loss: str
     holders: list[int]

@@ -53,7 +53,8 @@ class SplitDescription:
     the object store has the files too, or `remote` if only it has them. `objects` are their URLs there.
     `has_missed_erasures` means that the files were lost during an erasure, and have not been rewritten since.
     `loss` says why the split cannot be repaired, if it is lost. `has_field_ids` is true if the split is historic and
-    its files have the Parquet field ids that some Iceberg readers need.
+    its files have the Parquet field ids that some Iceberg readers need. `has_narrow_numbers` means that its files have
+    nulls in place of numbers that only a wider type would hold.
     """
 
     number: int
@@ -74,6 +75,7 @@ class SplitDescription:
     has_missed_erasures: bool = False
     loss: str = ""
     has_field_ids: bool = False
+    has_narrow_numbers: bool = False
 
 
 class RewriteProgress(msgspec.Struct, frozen=True, kw_only=True):

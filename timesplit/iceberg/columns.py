@@ -158,7 +158,10 @@ def stored_columns(runs: Iterable[Run]) -> dict[str, pa.DataType]:
     for run in runs:
         for name, kind in run.columns.items():
             if found.setdefault(name, kind) != kind:
-                raise IcebergError(f"Column {name} has type {kind} in {run.path}, but {found[name]} in other runs.")
+                raise IcebergError(
+                    f"Column {name} has type {kind} in {run.path}, but {found[name]} in other runs. Export again when"
+                    " `timesplit splits` shows no split as `to be rewritten`."
+                )
     return found
 
 

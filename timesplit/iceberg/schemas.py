@@ -79,7 +79,10 @@ class ExportedSchema:
         for name, kind in stored.items():
             field = self._fields.get(self.ids.get(name, 0))
             if field is not None and (found := PRIMITIVES.get(kind, field.field_type)) != field.field_type:
-                raise IcebergError(f"Column {name} has type {found} in new runs, but {field.field_type} in the table.")
+                raise IcebergError(
+                    f"Column {name} has type {found} in new runs, but {field.field_type} in the table. Export to a new"
+                    " table, with another name for --table."
+                )
 
     def _record_definitions(self, run: Run) -> None:
         for field_id, definition in read_definitions(run.footer.schema.to_arrow_schema()).items():

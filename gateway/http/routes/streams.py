@@ -332,6 +332,7 @@ def split_json(split: SplitDescription) -> dict[str, object]:
         "first_number": split.first_number,
         "has_schema": split.has_schema,
         "has_field_ids": split.has_field_ids,
+        "has_narrow_numbers": split.has_narrow_numbers,
         "has_missed_erasures": split.has_missed_erasures,
         "loss": split.loss,
         "holders": list(split.holders),

@@ -69,6 +69,26 @@ def test_a_long_that_timesplit_has_chosen_widens(user, tmp_path, choose):
     assert user.query(f"SELECT sum(price) FROM {topic}") == [(39.5,)]
 
 
+def test_the_check_of_a_topic_widens_a_chosen_long_instead_of_advising_that(user):
+    propose_in_python(user, "checked", None)
+    user.insert("checked", [{"price": 9.5}], at_ms=T0 + 10)
+    assert user.node.get_json("/api/v1/topics/checked/unread")["warnings"] == []
+    assert get_type(user, "checked") == "double"
+
+
+@pytest.mark.parametrize("topic", ["exported_guess", "exported_long"])
+def test_an_export_fails_instead_of_having_null_for_a_fraction(user, tmp_path, topic):
+    user.fill(topic, WHOLE, schema=pd.DataFrame(WHOLE) if topic == "exported_guess" else {"price": "long"})
+    words = "export", "iceberg", topic, "--data", str(user.node.data), "--catalog", str(tmp_path)
+    user.database.seal(topic)
+    run_command(user.node, *words)
+    user.insert(topic, [{"price": 9.5}], at_ms=T0 + 60 * MINUTE_MS)
+    user.database.seal(topic)
+    # If the node has already rewritten the runs of the guess, the type of the table's column is the obstacle.
+    with pytest.raises(RuntimeError, match=r"wider type|has type double"):
+        run_command(user.node, *words)
+
+
 def test_later_files_may_have_fractions_but_no_text(user, tmp_path):
     load_file(user, "later_files", tmp_path)
     with pytest.raises(RuntimeError, match="many"):
@@ -113,9 +133,8 @@ def test_narrow_type_in_a_declared_long_ends_with_one_command_that_its_views_fol
     wait_until(lambda: user.query("SELECT total FROM declared_sums") == [(39.5,)])
 
 
-def test_narrow_type_in_an_indexed_guess_ends_with_one_command(user):
+def test_an_indexed_guess_widens(user):
     user.fill("indexed_guess", [*WHOLE, {"price": 9.5}], schema=pd.DataFrame(WHOLE), indexes="price")
-    user.follow(user.provoke("narrow_type", "SELECT sum(price) FROM indexed_guess"))
     assert user.query("SELECT sum(price) FROM indexed_guess") == [(39.5,)]
 
 
