@@ -124,7 +124,7 @@ class Fidelity:
     @property
     def accepts_nulls(self) -> bool:
         """Whether the statement reads the field only through TRY_CAST."""
-        return self.use & ~Use.TEXT is Use.TRY_CAST
+        return self.use & ~(Use.TEXT | Use.WORD) is Use.TRY_CAST
 
     def keeps_type(self, field: Field) -> bool:
         """Return whether a value without a reading is null. Otherwise, it makes the field text or JSON."""
@@ -132,6 +132,11 @@ class Fidelity:
             # As JSON, one object would come to be the greatest value.
             return Use.ORDER in self.use and Use.DOCUMENT not in self.use
         return field.kind is not AttributeType.JSON and not self.needs_text
+
+    def hides_words(self, field: Field) -> bool:
+        """Return whether the statement looks for a word that would be null, because it also needs the numbers."""
+        is_inferred_number = field.kind in NUMBERS and self.stated is None
+        return is_inferred_number and Use.WORD in self.use and self.keeps_type(field)
 
     def _clears_markers(self, field: Field) -> bool:
         """Return whether a field of text holds numbers, among which "N/A" would be counted and be the greatest."""

@@ -26,7 +26,9 @@ class Use(Flag):
     """The values are read as text, or equated with it."""
     TEXT = auto()
     """The values are read as text, or equated with a word such as 'N/A', which no number, time or boolean equals."""
+    WORD = auto()
+    """A condition looks for such a word among the values, with or without a cast to text."""
 
 
-CASTS: Final = Use.CAST | Use.TRY_CAST | Use.TEXT
+CASTS: Final = Use.CAST | Use.TRY_CAST | Use.TEXT | Use.WORD
 """The uses of a column that is only cast."""

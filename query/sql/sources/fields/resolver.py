@@ -32,6 +32,7 @@ from ...binding.bindings import Binding, Candidate, Column, Need, Reference
 from ...binding.statement import Statement
 from ...engine.executor import StatementExecutor
 from ...syntax.column_hints import find_unknown_name
+from ...syntax.quoting import quote_name
 from ...syntax.syntax_tree import Json, fold_name
 from .attribute_types import NewAttributes, choose_attributes, iter_summed
 from .hidden_names import HiddenFields
@@ -298,6 +299,7 @@ class FieldResolver:
             if names := self._list_used_names(topic):
                 search.verify(snapshots[topic].scan_plan, spans[topic], names, is_exhaustive=self._is_exhaustive)
                 search.count_spellings(snapshots[topic].scan_plan, spans[topic], names)
+                _reject_hidden_words(search, names)
 
     def _find_short_name(self, reference: Reference) -> ShortName | None:
         """Return the attribute that has the reference's field under its full name, if any."""
@@ -388,3 +390,15 @@ class FieldResolver:
     def _describe_unknown(self, reference: Reference) -> str:
         topics = dict.fromkeys(topic for topic, _ in self._list_sought(reference))
         return describe_unknown(reference.levels[0][0].name, [self._searches[one] for one in topics])
+
+
+def _reject_hidden_words(search: FieldSearch, names: Iterable[str]) -> None:
+    for name in names:
+        column, field = search.found[name]
+        if search.decoder.fidelities[field.path].hides_words(field):
+            quoted = quote_name(column)
+            raise InvalidQueryError(
+                f"The statement needs the numbers of the field {column}, in which words are null, but also looks for"
+                f" a word in it. Write TRY_CAST({quoted} AS DOUBLE) for each use of the numbers, and"
+                f" CAST({quoted} AS VARCHAR) for the words."
+            )

@@ -27,6 +27,7 @@ INEQUALITY: Final = re.compile(r"COMPARE_(LESS|GREATER|BETWEEN|NOT_BETWEEN)")
 """Matches the start of the node type of each comparison by size."""
 _NUMBER_TYPE: Final = re.compile(r"U?(TINY|SMALL|BIG|HUGE)?INT(EGER|[0-9]*)|BIGNUM|DECIMAL|DOUBLE|FLOAT.?|NUMERIC|REAL")
 _AS_TEXT: Final = Use.SPELLING | Use.TEXT
+_EQUALITIES: Final = frozenset(("COMPARE_EQUAL", "COMPARE_IN", "COMPARE_NOT_DISTINCT_FROM"))
 _PERCENTILES: Final = frozenset(("percentile_cont", "quantile_cont"))
 
 
@@ -44,6 +45,8 @@ def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:
             is_undecided = bool(uses[name] & (Use.OTHER | Use.ORDER))
             if is_undecided:
                 uses[name] |= need
+    for name in list_stored(_iter_searched_for_words(expressions), binding):
+        uses[name] |= Use.WORD
     return uses
 
 
@@ -140,6 +143,16 @@ def _find_needs(expressions: Sequence[Json], binding: Binding) -> dict[Use, list
         if any(map(has_star, keys)):
             needs[Use.ORDER] += query.columns
     return needs
+
+
+def _iter_searched_for_words(expressions: Sequence[Json]) -> Iterator[Json]:
+    """Yield each value that a condition such as `qty::VARCHAR = 'N/A'` equates with a word."""
+    for expression in expressions:
+        operands = list_alike(expression) if get_text(expression, "type") in _EQUALITIES else []
+        texts = [text for text in map(get_string, operands) if text is not None]
+        if any(map(_is_word, texts)):
+            for operand in operands:
+                yield get_node(operand, "child") if _get_cast_name(operand) in TEXT_TYPES else operand
 
 
 def _classify_need(node: Json) -> tuple[Use, list[Json]]:

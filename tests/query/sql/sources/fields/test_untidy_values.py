@@ -246,3 +246,16 @@ async def test_a_word_among_numbers_in_quotes_is_not_their_maximum(tmp_path):
             "max(rooms) FROM flats": "3+",
         }.items():
             assert await run(topics, f"SELECT {text}") == ([(expected,)], []), text
+
+
+async def test_a_statement_that_needs_both_numbers_and_words_must_cast_for_each(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"qty": qty, "clean": 1} for qty in (1, 2, "N/A", 9, "oops", 4, 500)])
+        for text, expected in {
+            "sum({}), count(*) FILTER (WHERE qty::VARCHAR = 'N/A') FROM t": (516, 1),
+            "count(*) FROM t WHERE qty::VARCHAR IN ('oops', 'N/A') OR {} >= 500": (3,),
+        }.items():
+            with pytest.raises(InvalidQueryError, match="TRY_CAST"):
+                await run(topics, f"SELECT {text}".format("qty"))
+            assert await run(topics, f"SELECT {text}".format("TRY_CAST(qty AS DOUBLE)")) == ([expected], []), text
+        assert await run(topics, "SELECT count(*) FROM t WHERE clean::VARCHAR = 'N/A'") == ([(0,)], [])
