@@ -19,7 +19,7 @@ from store.model.schema import Schema
 
 from ..model.aggregates import Aggregate, Kind
 from ..model.expressions import Expression
-from ..model.readings import CONVERTED, LENIENT, LOGICAL
+from ..model.reading_words import CONVERTED, LENIENT, LOGICAL
 from ..model.time_units import SECONDS, get_unit, is_number, make_double_type, strip_unit
 from ..operators.join_rows import JoinKeys
 from .pins import Pin

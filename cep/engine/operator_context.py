@@ -12,7 +12,7 @@ from ..model.conversions import Converter, find_parser
 from ..model.events import Attributes, Value
 from ..model.expressions import Expression, col, format_expression
 from ..model.patterns import Pattern, Step
-from ..model.readings import strip_reading
+from ..model.reading_words import strip_reading
 from ..model.time_units import SECONDS, get_unit, guess_unit, is_number, is_seconds
 from ..operators import folds
 from ..operators.running_values import RunningValue

@@ -10,7 +10,7 @@ from typing import Final
 
 from ..model.events import Batch
 from ..model.group_keys import to_values
-from ..model.readings import strip_reading
+from ..model.reading_words import strip_reading
 from ..model.time_units import is_number
 from ..operators.operator import Operator
 from ..operators.table_join import TableJoin

@@ -17,7 +17,8 @@ from store.model.timestamps import parse_timestamp
 
 from .events import Attributes, Value
 from .expressions import CONSTANT, Expression, to_expression
-from .readings import CONVERTED, LENIENT, LOGICAL, choose_reader, parse_number, strip_reading
+from .reading_words import CONVERTED, LENIENT, LOGICAL, strip_reading
+from .readings import choose_reader, parse_number
 from .time_units import NANOSECONDS, get_unit, is_number, is_seconds
 
 _COMPARISONS: Final = frozenset(("==", "!=", "<", "<=", ">", ">="))

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 from ..errors import FunctionError, PlanError
 from .events import Attributes, Event, Value
 from .lambda_names import LambdaSetting
-from .readings import CONVERTED
+from .reading_words import CONVERTED
 from .time_units import get_unit, is_number, is_seconds, make_double_type
 from .validation import check_attribute, to_attribute_name
 

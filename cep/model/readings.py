@@ -11,19 +11,12 @@ from typing import Final, cast
 
 from store.decoding.connect_types import parse_decimal
 from store.decoding.json_document import BLANKS
+from store.decoding.python_json_fields import is_compact_date
 
 from .events import Value
+from .reading_words import LOGICAL, strip_reading
 
-CONVERTED: Final = " converted"
-"""A value with one exact reading is converted. A marker such as "N/A" is null, and so is any other value."""
-LENIENT: Final = " lenient"
-"""Text is parsed, and stays text if that fails. Only the pins of release 0.5 and earlier ones have such attributes."""
-LOGICAL: Final = " logical"
 _BOOLEANS: Final = {"true": True, "false": False}
-
-
-def strip_reading(kind: str | None) -> str:
-    return (kind or "").partition(" ")[0]
 
 
 def choose_reader(kind: str, parse_time: Callable[[Value], Value] | None) -> Callable[[Value], Value]:
@@ -57,7 +50,9 @@ def _read_number(value: Value) -> Value:
 
 
 def _read_time(parse_time: Callable[[Value], Value], value: Value) -> Value:
-    return None if isinstance(value, str) and not value.isascii() else _read_number(parse_time(value))
+    if isinstance(value, str) and (not value.isascii() or is_compact_date(value)):
+        return None
+    return _read_number(parse_time(value))
 
 
 def _read_logical(value: Value) -> Value:

@@ -182,6 +182,11 @@ def _is_converted(member: object, field: Field) -> bool:
     return not field.kind.is_text
 
 
+def is_compact_date(text: str) -> bool:
+    """Return whether digits may be a year or a date, such as 20260105, as well as an epoch number."""
+    return _COMPACT_DATE.fullmatch(text.strip(BLANKS)) is not None
+
+
 def timestamp_scale(field: Field) -> int:
     """Return the power of ten that converts a number in the field's unit to its cells."""
     return 3 if field.unit is TimeUnit.s else 0
@@ -252,7 +257,7 @@ def _try_long(member: object, _: Field) -> int | None:
 def _try_timestamp(member: object, field: Field) -> int | None:
     if isinstance(member, str) and (parsed := parse_timestamp(member, field.cell_unit.per_second)) is not None:
         return _try_int64(parsed)
-    if isinstance(member, str) and _COMPACT_DATE.fullmatch(member.strip(BLANKS)):
+    if isinstance(member, str) and is_compact_date(member):
         return None
     if field.unit is None:
         return _try_long(member, field)

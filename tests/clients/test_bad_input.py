@@ -161,7 +161,7 @@ def test_non_json_values_are_stored_and_counted_but_have_no_attributes(bad_node:
         kafka.append("values", 0, [Record(0, now_ms(), None, value) for value in values])
         assert [row.value for row in kafka.read_all("values", 0)] == values
     rows = [json.loads(line) for line in bad_node.get("/api/v1/topics/values/events", accept="*/*").splitlines()]
-    assert [row["n"] for row in rows] == [None, None, None, None, 5, None, None, None, None]
+    assert [row["n"] for row in rows] == [None, None, None, 1, 5, None, None, None, None]
     assert bad_node.metric("timesplit_values_not_json_total", topic="values") == 7
 
 

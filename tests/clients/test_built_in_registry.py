@@ -42,7 +42,7 @@ def run_json(node, *arguments, **options):
     return json.loads(run(node, *arguments, "--json", **options))
 
 
-def query_proposed(node, topic, columns, expected):
+def query_proposed(node, topic, columns, expected, options=()):
     """Apply the proposed attributes, and wait until a query returns these rows."""
 
     def has_schemas():
@@ -51,7 +51,9 @@ def query_proposed(node, topic, columns, expected):
 
     def has_rows():
         with suppress(RetriableError):
-            lines = run(node, "query", f'SELECT {columns} FROM "{topic}" ORDER BY _offset', "--json").splitlines()
+            lines = run(
+                node, "query", f'SELECT {columns} FROM "{topic}" ORDER BY _offset', "--json", *options
+            ).splitlines()
             return [tuple(json.loads(line).values()) for line in lines] == expected
         return False
 
@@ -82,7 +84,10 @@ def test_a_serializer_registers_and_evolves_its_schema_and_its_records_become_qu
     producer.close()
     # Both Protobuf fields have the same number, so the second version renames the field.
     old_note = "old" if name == "protobuf" else None
-    query_proposed(served, topic, 'quantity, "buyer.city", note', [(3, "Köln", old_note), (4, "Köln", "new")])
+    # In Avro, nothing says whether `note` is the former `remark`, which fails the query by default.
+    options = ["--no-strict"] if name == "avro" else []
+    expected = [(3, "Köln", old_note), (4, "Köln", "new")]
+    query_proposed(served, topic, 'quantity, "buyer.city", note', expected, options)
 
 
 def test_the_command_in_the_warning_about_a_renamed_field_completes_the_sum(served):
@@ -96,7 +101,7 @@ def test_the_command_in_the_warning_about_a_renamed_field_completes_the_sum(serv
     assert producer.flush(60) == 0
     producer.close()
     path = "/api/v1/topics/payments/aggregate?agg=sum(amount)"
-    (warning,) = served.get_json(path)["meta"]["warnings"]
+    (warning,) = served.get_json(f"{path}&strict=false")["meta"]["warnings"]
     assert "cents" in warning["message"]
     assert "of Payment number 1" in run(served, *shlex.split(warning["command"])[1:])
     found = served.get_json(path)

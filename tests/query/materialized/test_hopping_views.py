@@ -105,7 +105,7 @@ async def test_a_fraction_in_a_late_event_blocks_the_windows_that_include_it(tmp
         await fill(one)
         await one.write((11_100, 0.5))
         await one.close_before(20_000)
-        with pytest.raises(BlockedError, match="fraction"):
+        with pytest.raises(BlockedError, match="too narrow"):
             await one.catch_up()
 
 

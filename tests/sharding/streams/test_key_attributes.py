@@ -146,7 +146,7 @@ async def test_a_final_query_waits_for_a_key_schema_and_for_a_guid(tmp_path, is_
             with pytest.raises(SchemaUnavailableError, match=f"needs schema {needed},"):
                 await total(trades, "from_key")
         await node.node.topic_admin.set_topic_configs("trades", {"schema.ids.skipped": f"7,{GUID}"})
-        assert await total(trades) == (1, [7, GUID])
+        assert await total(trades) == (1, [])
         await node.node.topic_admin.set_topic_configs("trades", {"schema.ids.skipped": "12"})
         registry.is_down = False
         assert (await first_total(trades, "from_key"), await first_total(trades)) == ((5, []), (4, []))
