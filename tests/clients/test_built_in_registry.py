@@ -51,9 +51,8 @@ def query_proposed(node, topic, columns, expected, options=()):
 
     def has_rows():
         with suppress(RetriableError):
-            lines = run(
-                node, "query", f'SELECT {columns} FROM "{topic}" ORDER BY _offset', "--json", *options
-            ).splitlines()
+            statement = f'SELECT {columns} FROM "{topic}" ORDER BY _offset'
+            lines = run(node, "query", statement, "--json", *options).splitlines()
             return [tuple(json.loads(line).values()) for line in lines] == expected
         return False
 

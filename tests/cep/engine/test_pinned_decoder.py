@@ -78,7 +78,7 @@ def test_operators_that_are_not_strict_read_members_as_the_store_does(kind):
 
     rng = random.Random(kind)
     members = [7, "7", " 7 ", "7e0", "+07", "", "N/A", "NaN", "inf", "many", "\u0667", "7_0"]
-    members += [True, "TRUE", "t", None, [7]]
+    members += [True, "TRUE", "t", None, [7], "20260105"]
     members += [] if kind == "timestamp" else [2.5, "2.5"]
     values = [{"x": member, "y": rng.choice(members)} for member in members for _ in range(8)]
     schema = {"x": kind, "y": kind}

@@ -76,7 +76,9 @@ def test_the_error_shows_how_to_see_a_faulty_record(user):
 
 
 def test_wrong_event_times_stop_neither_a_total_nor_the_readers_of_records(user):
-    user.fill("untimed", [{**GOOD, "time": T0 - 60_000}] * 20, schema={"qty": "long"}, configs={"event.time.path": "at"})
+    user.fill(
+        "untimed", [{**GOOD, "time": T0 - 60_000}] * 20, schema={"qty": "long"}, configs={"event.time.path": "at"}
+    )
     for measures, options in ("sum(qty)", {"every": "1m"}), ("sum(qty)", {"start": T0}), ("last(qty)", {}):
         with pytest.raises(UnreliableResultError, match="event time"):
             user.database.aggregate("untimed", measures, **options)
