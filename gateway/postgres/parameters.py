@@ -83,10 +83,13 @@ def decode_untyped(data: bytes, kind: ParameterType, dialect: PostgresDialect, *
         own = types.NUMERIC  # `qty * $1` is an integer for "2".
     try:
         value = decode_parameter(data, own.oid, is_binary, zone)
-    except PostgresError:
-        if not is_lenient:
+    except PostgresError as error:
+        if is_lenient:
+            return decode_parameter(data, 0, is_binary)
+        if own is not types.NUMERIC or is_binary:
             raise
-        return decode_parameter(data, 0, is_binary)
+        remedy = "To look for a word in a field of numbers, cast the field: x::text = $1."
+        raise PostgresError(_INVALID_TEXT, f"{error} {remedy}") from error
     return _narrow(value)
 
 

@@ -12,8 +12,10 @@ import duckdb
 import pytest
 
 from gateway.postgres.errors import PostgresError
-from gateway.postgres.parameters import ELEMENTS_MAX, decode_parameter
+from gateway.postgres.parameters import ELEMENTS_MAX, decode_parameter, decode_untyped
+from query.sql.binding.parameter_types import ParameterType
 from query.sql.binding.postgres import types
+from query.sql.binding.postgres.dialect import PostgresDialect
 from query.sql.engine.parameters import encode_parameter
 
 from .encodings import RECORDING, list_expressions
@@ -107,3 +109,9 @@ def test_a_damaged_parameter_is_rejected_or_becomes_a_value_that_sql_takes():
                 encode_parameter(decode_parameter(bytes(damaged), recorded["oid"], is_binary))
                 accepted += 1
     assert 1_000 < accepted < 5_000
+
+
+def test_the_error_about_a_word_for_a_number_names_the_cast_that_accepts_it():
+    with pytest.raises(PostgresError, match=r"'timeout'.*::text") as caught:
+        decode_untyped(b"timeout", ParameterType.DECIMAL, PostgresDialect("al"), is_binary=False)
+    assert caught.value.state == "22P02"
