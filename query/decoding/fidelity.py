@@ -82,13 +82,17 @@ class Fidelity:
     longest: str | None = None
     """The longest known number, if most values are numbers."""
     is_identifier: bool = False
+    has_labels: bool = False
+    """Whether words are usual beside the numbers, as in "1", "2" and "3+"."""
+    has_mostly_words: bool = False
+    """Whether such labels outnumber the numbers. "NA" may then be one of them."""
     has_quoted: bool = False
     """Whether a field of numbers is known to have some in quotes."""
     shape: str | None = None
     """A pattern that all numbers of a text field have matched since it was set."""
     watches_words: bool = False
     word: str | None = None
-    """A value of a text field that is neither a number nor a marker, if one was read while it `watches_words`."""
+    """A value of a text field that is neither a number nor null, if one was read while it `watches_words`."""
     has_far_time: bool = False
     """Whether a finite time is beyond the range of nanoseconds."""
 
@@ -138,10 +142,13 @@ class Fidelity:
         is_inferred_number = field.kind in NUMBERS and self.stated is None
         return is_inferred_number and Use.WORD in self.use and self.keeps_type(field)
 
-    def _clears_markers(self, field: Field) -> bool:
-        """Return whether a field of text holds numbers, among which "N/A" would be counted and be the greatest."""
-        holds_numbers = field.kind is AttributeType.STRING and self.longest is not None and not self.is_identifier
-        return holds_numbers and not self.use & (Use.TEXT | Use.DOCUMENT)
+    def clears_markers(self, field: Field) -> bool:
+        """Return whether markers are null in a field of text, where "N/A" would be counted and be the greatest."""
+        return self._holds_numbers(field) and not self.use & (Use.TEXT | Use.DOCUMENT)
+
+    def _holds_numbers(self, field: Field) -> bool:
+        has_numbers = field.kind is AttributeType.STRING and self.longest is not None
+        return has_numbers and not self.is_identifier and not self.has_mostly_words
 
     def _checks_quoted(self, field: Field) -> bool:
         return self.has_quoted and field.kind in NUMBERS and not self.is_numeric
@@ -162,7 +169,7 @@ class Fidelity:
         stated = self.stated and (self.stated.is_date, self._is_decimal)
         # The use decides whether a rounded number is a loss. Without one, statements with any use share the result.
         rounded = self.rounded and (self.rounded, self.use)
-        other_types = self.has_quoted, self._checks_quoted(field), self.keeps_type(field), self._clears_markers(field)
+        other_types = self.has_quoted, self._checks_quoted(field), self.keeps_type(field), self.clears_markers(field)
         return field, stated, self.number_unit, self.has_far_time, is_document, rounded, other_types
 
     def observe(self, field: Field, load: Callable[[], Column]) -> None:
@@ -173,8 +180,9 @@ class Fidelity:
             other_shapes = _iter_matches(load(), NUMBER, excluded=self.shape)
             if any(other_shapes):
                 self.shape = None
-        if self.watches_words and self.word is None and self._clears_markers(field):
-            words = _iter_matches(load(), "", excluded=f"({NUMBER})|({_MARKER})")
+        if self.watches_words and self.word is None and self._holds_numbers(field):
+            expected = f"({NUMBER})|({_MARKER})" if self.clears_markers(field) else NUMBER
+            words = _iter_matches(load(), "", excluded=expected)
             self.word = next((text for _, text in words), None)
 
     def list_probes(self, field: Field) -> list[Field]:
@@ -197,7 +205,7 @@ class Fidelity:
         is_json_as_text = field.kind is AttributeType.JSON and Use.DOCUMENT not in self.use
         if is_json_as_text and _has_json_string(column):
             return _unquote_strings(column)
-        if self._clears_markers(field):
+        if self.clears_markers(field):
             return _clear_markers(column)
 
         loss = None

@@ -12,6 +12,9 @@ For example, both runs compute `max(price)` as `remove_sort_prefix(max(add_sort_
 A number's *shape* is its count of digits on each side of the point. Numbers of one shape have the same order in both
 meanings, which saves the runs.
 
+A word among numbers has no place in their order. If the scans have met one, the second run moves each word to the other
+end, so the statement fails if its result depends on that place.
+
 SUMMARIZE and ASOF JOIN with USING have no place for a prefix, so they fail unless all numbers have one shape.
 """
 
@@ -98,8 +101,8 @@ def watch_shapes(resolver: FieldResolver, binding: Binding) -> bool:
     ordered = [field for ordering in _iter_orderings(binding) for field in _trace_fields(resolver, ordering, binding)]
     for field in ordered:
         # Digits beside words may be labels, such as "1", "2" and "3+". A mixed field gets `mixed_types` instead.
-        is_quantity = not (field.longest or "").isdigit()
-        field.watches_words = is_quantity and not resolver.is_mixed(field)
+        are_labels = field.has_labels and (field.longest or "").isdigit()
+        field.watches_words = not are_labels and not resolver.is_mixed(field)
         field.shape = _make_shape(field.longest)
     return bool(ordered)
 
@@ -166,8 +169,11 @@ class OrderCheck:
 
     def may_differ(self) -> bool:
         """Return False if the rows that have been read so far are known to have the same order in both meanings."""
-        has_words = any(field.word is not None for field in self.fields)
-        return has_words or any(map(self._mixes_shapes, self._orderings))
+        return bool(self._find_words()) or any(map(self._mixes_shapes, self._orderings))
+
+    def _find_words(self) -> dict[str, str]:
+        """Return a word that has been read among the numbers, by the name of each field that has one."""
+        return {name: field.word for field, name in self.fields.items() if field.word is not None}
 
     async def compare(self, executor: StatementExecutor, parameters: Sequence[object] | Mapping[str, object]) -> None:
         """Run both meanings, which changes the draft's tree and ends its running query.
@@ -188,6 +194,7 @@ class OrderCheck:
 
         def compute_digest(connection: SqlConnection, *, is_numeric: bool) -> object:
             connection.run(f"SET VARIABLE is_numeric = {is_numeric}")
+            connection.run(f"SET VARIABLE moves_words = {is_numeric and bool(self._find_words())}")
             connection.compute("SELECT setseed(?)", [seed])
             try:
                 return connection.query(digest_query, parameters).read_all().to_pylist()
@@ -208,11 +215,6 @@ class OrderCheck:
 
         # The first run reads all the records that the statement needs, so the shapes are known only after it.
         text_digest = await run_whole_statement(partial(compute_digest, is_numeric=False))
-        for field, name in self.fields.items():
-            # Both runs would order such a value after all numbers, so they would agree that it is the greatest.
-            if field.word is not None:
-                cause = f"The values of {name} are numbers in text, but some are words such as {show_value(field.word)}"
-                raise InvalidQueryError(f"{cause}, so their order is unknown. TRY_CAST makes those null. {remedy}")
         clause = await executor.run(lambda _: self._find_doubtful_clause())
         if clause:
             cause = f"{subject}, and their order as numbers may give a different result in {clause}"
@@ -222,6 +224,10 @@ class OrderCheck:
             return self.may_differ() and compute_digest(connection, is_numeric=True) != text_digest
 
         if await run_whole_statement(differs_as_numbers):
+            if words := self._find_words():
+                name, word = min(words.items())
+                cause = f"The values of {name} are numbers in text, but some are words such as {show_value(word)}"
+                raise InvalidQueryError(f"{cause}, so their order is unknown. TRY_CAST makes those null. {remedy}")
             raise InvalidQueryError(f"{subject}, and their order as numbers gives a different result. {remedy}")
         await executor.run(lambda connection: connection.run("ROLLBACK"))
 
@@ -229,9 +235,9 @@ class OrderCheck:
         return iter_values(ordering.values, self._binding, Reach.EDITS)
 
     def _find_doubtful_clause(self) -> str:
-        """Return a clause that orders several shapes and has no place for a prefix, or an empty string."""
+        """Return a clause that orders words or several shapes and has no place for a prefix, or an empty string."""
         for ordering in self._orderings:
-            if ordering.clause and self._mixes_shapes(ordering):
+            if ordering.clause and (self._find_words() or self._mixes_shapes(ordering)):
                 return ordering.clause
         return ""
 
@@ -369,9 +375,12 @@ def _begin_check(connection: SqlConnection, number_type: str) -> None:
     keys = ", ".join(f"TRY_CAST({number} AS {key_type}), 'asc nulls last'" for key_type in key_types)
     prefix = f"'{_START}' || hex(create_sort_key({keys})) || '~'"
     is_number = "isfinite(TRY_CAST(x AS DOUBLE))"
+    # The hexadecimal key of every number sorts between these two.
+    other_end = f"'{_START}' || if(x > '{_START}', '00~', 'z~')"
+    word = f"if(getvariable('moves_words'), {other_end} || x, x)"
     bodies = {
-        _ADD: f"if({is_number}, {prefix} || x, x)",
-        _ONLY: f"if({is_number}, {prefix} || if(getvariable('is_numeric'), '', x), x)",
+        _ADD: f"if({is_number}, {prefix} || x, {word})",
+        _ONLY: f"if({is_number}, {prefix} || if(getvariable('is_numeric'), '', x), {word})",
         _REMOVE: rf"regexp_replace(x, '{_START}\w+~', '', 'g')",
     }
     for name, body in bodies.items():

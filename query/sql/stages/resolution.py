@@ -58,7 +58,8 @@ async def resolve_fields(
 
     fields = None
     if analyzed.binding.references:
-        fields = FieldResolver(request.node, statement, analyzed.binding, is_exhaustive=is_exhaustive)
+        parameters = request.inputs.parameters
+        fields = FieldResolver(request.node, statement, analyzed.binding, parameters, is_exhaustive=is_exhaustive)
         snapshots = {**sources.snapshots, **sources.current}
         select_latest = partial(select_tables, statement, sources.snapshots, authorized.filters)
         hidden_fields = request.context.hidden_fields

@@ -65,6 +65,7 @@ def choose_attributes(  # noqa: C901 - one scan serves all checks
     decoder, fields = search.decoder, dict(search.found[one] for one in names)
     chosen = {name: to_attribute(decoder, one) for name, one in fields.items()}
     converted = {name: one for name, one in chosen.items() if one.kind in _CONVERTED}
+    cleared = {name: one for name, one in fields.items() if decoder.fidelities[one.path].clears_markers(one)}
     doubles, unset = {search.found[one].name for one in summed}, {*fields}
     uses = {name: decoder.fidelities[one.path].use for name, one in fields.items()}
     for one in fields.values():  # A later query may select a field with which this one only computes.
@@ -86,10 +87,13 @@ def choose_attributes(  # noqa: C901 - one scan serves all checks
                 unset.discard(name)
                 if fields[name].kind is not AttributeType.LONG or abs(values.astype(float)).max() >= EXACT_INTEGER_MAX:
                     doubles.discard(name)
-        if converted:
+        if converted or cleared:
             batch = reading.records.fetch() if isinstance(reading.records, RecordBlock) else reading.records
-            for name, column in decoder.decode(batch, converted).columns.items():
-                if not _is_unchanged(fields[name], columns[name], chosen[name], column):
+            for name, column in decoder.decode(batch, converted | cleared).columns.items():
+                if name in cleared and to_arrow_array(column).null_count != to_arrow_array(columns[name]).null_count:
+                    reason = 'has numbers in text and markers such as "N/A", which a string would keep as values'
+                    raise make_error(name, reason, replace(chosen[name], kind=AttributeType.DOUBLE), chosen[name])
+                if name in converted and not _is_unchanged(fields[name], columns[name], chosen[name], column):
                     reason = "mixes types or units, or has finer digits than an attribute in its unit keeps"
                     raise make_error(name, reason, chosen[name], to_text(chosen[name]))
     summed_longs: list[str] = []

@@ -57,10 +57,19 @@ _AS_TEXT: Final = Use.SPELLING | Use.DOCUMENT
 class FieldResolver:
     """The undeclared fields of one statement. With `is_exhaustive`, their types are checked against every record."""
 
-    def __init__(self, node: NodeApi, statement: Statement, names: Binding, *, is_exhaustive: bool) -> None:
+    def __init__(
+        self,
+        node: NodeApi,
+        statement: Statement,
+        names: Binding,
+        parameters: Mapping[str, object],
+        *,
+        is_exhaustive: bool,
+    ) -> None:
         self._node = node
         self._statement = statement
         self._names = names
+        self._parameters = parameters
         self._is_exhaustive = is_exhaustive
         self._rewritten = RewrittenStatement(statement, {})
         self._named_columns: list[tuple[str, str]] = []
@@ -290,7 +299,7 @@ class FieldResolver:
         self._rewritten = add_fields(self._statement, self._names, self._look_up)
         tables = {name: self._node.topics.find(one) for name, one in self._rewritten.statement.tables.items()}
         schemas = {name: self.extend_schema(name, one.schema) for name, one in tables.items() if one is not None}
-        uses = find_uses(bind_names(self._rewritten.statement.tree, schemas, {}))
+        uses = find_uses(bind_names(self._rewritten.statement.tree, schemas, {}), self._parameters)
         self._named_columns = [*uses]
         for table, columns in self._rewritten.columns.items():
             for column, name in columns.items():

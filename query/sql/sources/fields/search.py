@@ -57,6 +57,8 @@ from .rewriting import NamedField
 from .usual_types import (
     ValueCounts,
     choose_usual_field,
+    has_labels,
+    has_mostly_words,
     is_really_mixed,
     is_word,
     list_mixed_examples,
@@ -472,9 +474,13 @@ class FieldSearch:
         if stated is None:
             field = choose_usual_field(field.path, values)
         unit = find_number_unit(values) if stated is None and field.kind is AttributeType.TIMESTAMP else None
-        self.decoder.fidelities[field.path] = Fidelity(
+        fidelity = Fidelity(
             stated, unit, longest=_find_longest_number(values), is_identifier=has_identifier_name(field.path)
         )
+        if fidelity.longest is not None:
+            fidelity.has_labels = has_labels(values)
+            fidelity.has_mostly_words = has_mostly_words(values)
+        self.decoder.fidelities[field.path] = fidelity
         return replace(field, is_logical=True) if stated is not None and holds_decimals(stated) else field
 
     def _find_spellings(

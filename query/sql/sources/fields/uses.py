@@ -8,8 +8,9 @@ DuckDB's plan cannot tell this, because it needs the types first.
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, cast
 
+from store.decoding.markers import is_marker
 from store.decoding.stated_types import EXACT_DIGITS_MAX
 from store.model.timestamps import parse_timestamp_ms
 
@@ -21,7 +22,7 @@ from ...binding.bindings import Binding, Column
 from ...syntax.constant_times import get_arguments
 from ...syntax.expressions import get_string, has_star, list_alike, list_sort_keys
 from ...syntax.json_arguments import FUNCTIONS as JSON_FUNCTIONS
-from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text
+from ...syntax.syntax_tree import Json, get_node, get_nodes, get_text, walk
 
 INEQUALITY: Final = re.compile(r"COMPARE_(LESS|GREATER|BETWEEN|NOT_BETWEEN)")
 """Matches the start of the node type of each comparison by size."""
@@ -31,7 +32,7 @@ _EQUALITIES: Final = frozenset(("COMPARE_EQUAL", "COMPARE_IN", "COMPARE_NOT_DIST
 _PERCENTILES: Final = frozenset(("percentile_cont", "quantile_cont"))
 
 
-def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:
+def find_uses(binding: Binding, parameters: Mapping[str, object]) -> Mapping[tuple[str, str], Use]:
     """Return the uses of the stored columns, by their table and name."""
     expressions = [*binding.expressions, *list_pivot_expressions(binding)]
     uses = defaultdict[tuple[str, str], Use](lambda: Use.NONE)
@@ -40,12 +41,12 @@ def find_uses(binding: Binding) -> Mapping[tuple[str, str], Use]:
             uses[name] |= use
 
     # Arithmetic, casts and JSON functions settle the type. Only the other uses leave it to the wider context.
-    for need, values in _find_needs(expressions, binding).items():
+    for need, values in _find_needs(expressions, binding, parameters).items():
         for name in list_stored(values, binding):
             is_undecided = bool(uses[name] & (Use.OTHER | Use.ORDER))
             if is_undecided:
                 uses[name] |= need
-    for name in list_stored(_iter_searched_for_words(expressions), binding):
+    for name in list_stored(_iter_searched_for_words(expressions, parameters), binding):
         uses[name] |= Use.WORD
     return uses
 
@@ -131,11 +132,13 @@ def _get_cast_name(node: Json) -> str:
     return get_text(get_node(node, "type_expr"), "type_name").upper()
 
 
-def _find_needs(expressions: Sequence[Json], binding: Binding) -> dict[Use, list[Json | Column]]:
+def _find_needs(
+    expressions: Sequence[Json], binding: Binding, parameters: Mapping[str, object]
+) -> dict[Use, list[Json | Column]]:
     """Return the values that must be numbers, those whose spelling matters, and those that ORDER BY ALL sorts."""
     needs: dict[Use, list[Json | Column]] = defaultdict(list)
     for expression in expressions:
-        need, operands = _classify_need(expression)
+        need, operands = _classify_need(expression, parameters)
         if need is not Use.NONE:
             needs[need] += operands
     for query in binding.queries:
@@ -145,21 +148,20 @@ def _find_needs(expressions: Sequence[Json], binding: Binding) -> dict[Use, list
     return needs
 
 
-def _iter_searched_for_words(expressions: Sequence[Json]) -> Iterator[Json]:
+def _iter_searched_for_words(expressions: Sequence[Json], parameters: Mapping[str, object]) -> Iterator[Json]:
     """Yield each value that a condition such as `qty::VARCHAR = 'N/A'` equates with a word."""
     for expression in expressions:
         operands = list_alike(expression) if get_text(expression, "type") in _EQUALITIES else []
-        texts = [text for text in map(get_string, operands) if text is not None]
-        if any(map(_is_word, texts)):
+        if any(map(_is_word, _list_texts(operands, parameters))):
             for operand in operands:
                 yield get_node(operand, "child") if _get_cast_name(operand) in TEXT_TYPES else operand
 
 
-def _classify_need(node: Json) -> tuple[Use, list[Json]]:
+def _classify_need(node: Json, parameters: Mapping[str, object]) -> tuple[Use, list[Json]]:
     """Return whether an expression needs numbers, their spelling or neither, and of which operands."""
     function, traits = _get_name(node), get_row(node).traits
     node_type = get_text(node, "type")
-    if _get_cast_name(node) in TEXT_TYPES:
+    if _get_cast_name(node) in TEXT_TYPES or _looks_up_marker(node, parameters):
         return _AS_TEXT, [get_node(node, "child")]
 
     use, _ = _classify(node)
@@ -174,7 +176,7 @@ def _classify_need(node: Json) -> tuple[Use, list[Json]]:
     # DuckDB converts these operands to one type, so each one says something about the others. NULL fits any type.
     alike = get_arguments(node)[1:] if function == "if" else list_alike(node)
     alike = [operand for operand in alike if not _is_null(operand)]
-    texts = [text for text in map(get_string, alike) if text is not None]
+    texts = _list_texts(alike, parameters)
     if texts:
         if any(map(_is_short_number, alike)):
             return Use.NONE, alike
@@ -188,6 +190,29 @@ def _classify_need(node: Json) -> tuple[Use, list[Json]]:
 
     need = Use.NONE if Trait.ANY_TYPE in traits else Use.NUMBER
     return need, get_arguments(node)
+
+
+def _looks_up_marker(node: Json, parameters: Mapping[str, object]) -> bool:
+    """Return whether a condition such as `qty = ANY($1)` has a marker in its list of constants."""
+    if node.get("class") != "SUBQUERY" or "child" not in node:
+        return False
+    parts = [*walk(get_node(node, "subquery"))]
+    reads_table = any(part.get("type") == "BASE_TABLE" for part in parts)
+    return not reads_table and any(map(is_marker, _list_texts(parts, parameters)))
+
+
+def _list_texts(operands: Sequence[Json], parameters: Mapping[str, object]) -> list[str]:
+    """Return the string literals among some operands, and the words in their parameters.
+
+    Any other parameter may stand for a value of the field's own type, so it must not change that type.
+    """
+    texts = [text for text in map(get_string, operands) if text is not None]
+    for operand in operands:
+        if operand.get("class") == "PARAMETER":
+            value = parameters.get(get_text(operand, "identifier"))
+            elements = cast("list[object]", value) if isinstance(value, list) else [value]
+            texts += [element for element in elements if isinstance(element, str) and _is_word(element)]
+    return texts
 
 
 def _get_name(node: Json) -> str:

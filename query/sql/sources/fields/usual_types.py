@@ -6,7 +6,7 @@ sample overrates a burst of strays and misses rare values. See docs/decisions/01
 
 import math
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
 from store.decoding.markers import is_marker
@@ -22,6 +22,7 @@ from ....decoding.field_uses import Use
 from ....number_texts import NUMBER
 
 _TYPED_USES: Final = Use.ORDER | Use.NUMBER | Use.CAST | Use.TRY_CAST | Use.SPELLING
+_LABEL_SHARE_MIN: Final = 0.1
 
 
 class ValueCounts(NamedTuple):
@@ -47,6 +48,21 @@ def omit_nan(values: Sequence[object]) -> list[object]:
 def is_word(value: object) -> bool:
     """Return whether a value is no number, in quotes or not."""
     return re.match(NUMBER, value) is None if isinstance(value, str) else as_number(value) is None
+
+
+def has_labels(values: Sequence[object]) -> bool:
+    """Return whether words are a usual part of a field, both of its values and of the distinct ones."""
+    known = omit_markers(values)
+    distinct = {*map(str, known)}
+    return min(_compute_word_share(known), _compute_word_share(distinct)) >= _LABEL_SHARE_MIN
+
+
+def has_mostly_words(values: Sequence[object]) -> bool:
+    return has_labels(values) and 2 * _compute_word_share(omit_markers(values)) > 1
+
+
+def _compute_word_share(values: Collection[object]) -> float:
+    return sum(map(is_word, values)) / len(values) if values else 0.0
 
 
 def choose_usual_field(path: FieldPath, values: Sequence[object]) -> Field:

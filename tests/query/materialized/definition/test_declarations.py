@@ -129,6 +129,7 @@ async def test_no_attribute_changes_the_values_or_the_order_that_other_queries_s
         ("price", "max(price::DOUBLE)", ["9.50", "10.5"], "double", 10.5),
         ("price", "sum(price::INT)", ["9", "10"], "string", 19),
         ("price", "count(price)", ["9.5", "10.5"], "double", 2),
+        ("delay", "count(delay)", ["9", "NA", "10"], "double", 2),
         ("a", "sum(a)", [1.5, 2, "007"], "double", 10.5),
         ("a", "sum(a)", [1.5, 2, "0.50000000000000000001"], "double", 4),
     ]

@@ -259,3 +259,46 @@ async def test_a_statement_that_needs_both_numbers_and_words_must_cast_for_each(
                 await run(topics, f"SELECT {text}".format("qty"))
             assert await run(topics, f"SELECT {text}".format("TRY_CAST(qty AS DOUBLE)")) == ([expected], []), text
         assert await run(topics, "SELECT count(*) FROM t WHERE clean::VARCHAR = 'N/A'") == ([(0,)], [])
+
+
+async def test_a_rare_word_among_whole_numbers_in_quotes_fails_only_a_result_that_depends_on_its_place(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        stars = ["oops", "N/A", "", *"12345" * 20]
+        await topics.produce("t", [{"stars": one, "n": n} for n, one in enumerate(stars)])
+        for text in (
+            "max(stars) FROM t",
+            "n FROM t ORDER BY stars DESC LIMIT 1",
+            "count(*) FROM t WHERE stars > '3'",
+            "max(stars) FROM t WHERE stars <> 'oops'",
+            "min(stars) FROM t WHERE stars NOT IN ('oops', 'N/A')",
+        ):
+            with pytest.raises(InvalidQueryError, match=r"TRY_CAST.*VARCHAR"):
+                await run(topics, f"SELECT {text}")
+        for text, expected in {
+            "max(TRY_CAST(stars AS DOUBLE)) FROM t": (5,),
+            "max(stars) FROM t WHERE n % 100 > 0": ("5",),
+            "min(stars), max(stars) FROM t WHERE stars NOT IN ('oops', 'N/A', '')": ("1", "5"),
+        }.items():
+            assert await run(topics, f"SELECT {text}") == ([expected], []), text
+
+
+async def test_a_stray_number_among_codes_does_not_make_a_marker_of_one(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"region": region} for region in ["7", *["NA", "EU"] * 20]])
+        rows, _ = await run(topics, "SELECT region, count(*) FROM t GROUP BY region")
+        assert dict(rows) == {"7": 1, "EU": 20, "NA": 20}
+
+
+async def test_a_marker_is_found_by_a_parameter_or_a_list_as_by_a_literal(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"delay": delay} for delay in ("5", "NA", "12", "NA")])
+        for condition, parameters, count in (
+            ("= ?", ["NA"], 2),
+            ("IN (?, ?)", ["NA", "5"], 3),
+            ("= ANY(?)", [["NA", "5"]], 3),
+            ("= ANY(['NA'])", [], 2),
+            ("<> ?", ["5"], 1),
+        ):
+            result = await topics.sql.query(f"SELECT count(*) FROM t WHERE delay {condition}", parameters, REQUESTER)
+            table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
+            assert to_rows(table) == [(count,)], condition
