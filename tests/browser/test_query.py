@@ -1,7 +1,11 @@
 """The Query screen in a real Chromium."""
 
+import json
+
 import pytest
 from playwright.sync_api import Page, expect
+
+from gateway.http.response_frames import WARNINGS_MARK
 
 from .conftest import Open
 from .guard import PageGuard
@@ -89,13 +93,24 @@ def test_an_error_after_the_first_rows_has_its_cause(empty_page: Page, guard: Pa
 
 
 def test_a_warning_after_the_first_rows_is_part_of_the_result(empty_page: Page) -> None:
-    query = """async (q) => {
+    query = """async () => {
       const { fetchRows } = await import("/static/api.js");
-      const { rows, warnings } = await fetchRows("/sql", { body: { q }, maxRows: Infinity });
+      const { rows, warnings } = await fetchRows("/sql", { body: { q: "SELECT 1 AS x" }, maxRows: Infinity });
       return [rows.length, warnings];
     }"""
-    row_count, [warning] = empty_page.evaluate(query, "SELECT if(range < 9000, 0, 'inf'::DOUBLE) AS x FROM range(9001)")
-    assert (row_count, "1 value in the column 'x'" in warning) == (9_001, True)
+    late = json.dumps(["A late stray."]).encode()
+
+    # A real one needs a topic that is too long to be checked before its first rows.
+    def add_late_warning(route):
+        response = route.fetch()
+        frame = WARNINGS_MARK + len(late).to_bytes(4) + late
+        route.fulfill(response=response, body=response.body() + frame)
+
+    empty_page.route("**/api/v1/sql*", add_late_warning)
+    try:
+        assert empty_page.evaluate(query) == [1, ["A late stray."]]
+    finally:
+        empty_page.unroute("**/api/v1/sql*")
 
 
 def test_a_large_result_is_truncated(page: Page) -> None:

@@ -72,7 +72,7 @@ def test_two_commands_give_means_per_minute_and_an_alert_for_a_total_outage(node
 
     # The unchanged producer's new records get their payload times.
     send(node, readings.tail(1).assign(device="new"))
-    newest = node.post_json(
-        "/api/v1/sql", {"q": """SELECT epoch_ms(_ts) AS ts FROM sensors WHERE "device.id" = 'new'"""}
-    )
+    # The older records keep their wrong times, which would fail a query of the whole topic.
+    statement = """SELECT epoch_ms(_ts) AS ts FROM sensors WHERE "device.id" = 'new'"""
+    newest = node.post_json("/api/v1/sql?strict=false", {"q": statement})
     assert newest["rows"] == [{"ts": readings.ts.iloc[-1]}]

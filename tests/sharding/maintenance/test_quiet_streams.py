@@ -261,9 +261,11 @@ async def test_a_quiet_materialized_view_becomes_empty_and_continues(tmp_path):
 
 async def test_a_view_is_blocked_once_its_quiet_lookup_table_has_expired(tmp_path):
     async with view_node(tmp_path) as one:
-        await create_table(one, {"retention.ms": str(LIMIT_MS)})
+        await create_table(one, {})
         await one.close_before(10, "z")
         await one.define(NAMES)
+        limits = {"retention.ms": str(LIMIT_MS), "history.retention.ms": str(LIMIT_MS)}
+        await one.node.topic_admin.set_topic_configs("z", limits)
         assert await look_up(one, 0) == "old"
         await run_retention(one.time, one.node.topics.get("z"))
         with pytest.raises(BlockedError, match="lost keys"):
