@@ -5,7 +5,7 @@ import json
 import pytest
 from playwright.sync_api import Page, expect
 
-from gateway.http.response_frames import WARNINGS_MARK
+from gateway.http.response_frames import MEDIA_TYPE, WARNINGS_MARK
 
 from .conftest import Open
 from .guard import PageGuard
@@ -98,15 +98,17 @@ def test_a_warning_after_the_first_rows_is_part_of_the_result(empty_page: Page) 
       const { rows, warnings } = await fetchRows("/sql", { body: { q: "SELECT 1 AS x" }, maxRows: Infinity });
       return [rows.length, warnings];
     }"""
-    late = json.dumps(["A late stray."]).encode()
 
-    # A real one needs a topic that is too long to be checked before its first rows.
-    def add_late_warning(route):
-        response = route.fetch()
-        frame = WARNINGS_MARK + len(late).to_bytes(4) + late
-        route.fulfill(response=response, body=response.body() + frame)
+    def make_frame(value):
+        data = json.dumps(value).encode() + b"\n"
+        return len(data).to_bytes(4) + data
 
-    empty_page.route("**/api/v1/sql*", add_late_warning)
+    # A real late warning needs a topic that is too long to be checked before its first rows.
+    def respond_with_late_warning(route):
+        rows = make_frame({"status": 200, "headers": {}}) + make_frame({"x": 1})
+        route.fulfill(content_type=MEDIA_TYPE.decode(), body=rows + WARNINGS_MARK + make_frame(["A late stray."]))
+
+    empty_page.route("**/api/v1/sql*", respond_with_late_warning)
     try:
         assert empty_page.evaluate(query) == [1, ["A late stray."]]
     finally:
