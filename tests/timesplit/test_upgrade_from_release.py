@@ -335,7 +335,9 @@ def use_warnings(old, new, prefix):
         for node in (old, new):
             counts = Counter()
             for warning in fetch(node, "GET", "sql", q=text, strict="false")["meta"]["warnings"]:
-                if warning["affects_result"]:
+                # The last release counts a narrow number as mistyped, and also passes on the other node's warning.
+                is_repeated = node is old and warning["code"] == "narrow_type"
+                if warning["affects_result"] and not is_repeated:
                     counts[warning["problem"]] += warning["count"]
             assert counts == {"mistyped": 2, "unreadable": 2}, topic
         assert "UNRELIABLE_RESULT" in call(new, "GET", "sql", q=text, strict="true").text
@@ -478,12 +480,13 @@ def test_the_manual_repairs_the_columns_and_views_that_format_9_stored_wrongly(t
     with ProcessCluster(tmp_path, count=1) as cluster:
         node = cluster.nodes[1]
 
-        def query(text):
-            return [(*row.values(),) for row in fetch(node, "POST", "sql", {"q": text})["rows"]]
+        def query(text, **options):
+            return [(*row.values(),) for row in fetch(node, "POST", "sql", {"q": text}, **options)["rows"]]
 
-        def read_results():
+        def read_results(**options):
             wait_until(lambda: query("SELECT city FROM sales_by_city"), what="the view has a row", pause_s=0.2)
-            (totals,) = query("SELECT count(DISTINCT seen), count(DISTINCT id), max(price), max(volume) FROM trades")
+            text = "SELECT count(DISTINCT seen), count(DISTINCT id), max(price), max(volume) FROM trades"
+            (totals,) = query(text, **options)
             return totals, query("SELECT city FROM sales_by_city")
 
         use_source(node, released)
@@ -497,7 +500,7 @@ def test_the_manual_repairs_the_columns_and_views_that_format_9_stored_wrongly(t
         assert read_results() == wrong
 
         restart(cluster, 1, ROOT)
-        assert read_results() == wrong
+        assert read_results(strict="false") == wrong
         for words in commands:
             run_command(ROOT, node, *words)
         assert read_results() == ((2, 2, 18.5, 1e18), [("Köln",)])

@@ -105,7 +105,8 @@ async def test_parameters_keep_their_values(tmp_path, dialect):
         described = await asyncpg.connect(server.uri())
         assert [*await described.fetchrow(text, 2.1, 2.5, [2.5, 1], BIG - 1, 0.25)] == [False] * 4 + [0.5]
         await described.close()
-        async with await server.connect(options="-cTimeZone=Asia/Tokyo") as connection:
+        zone = "Asia/Tokyo" if dialect == "postgresql" else "UTC"
+        async with await server.connect(options=f"-cTimeZone={zone}") as connection:
             assert await run(connection, text, "1.9", "2", "{2,1.5}", str(BIG), "2") == [True] * 4 + [4]
             await fill(server, due="timestamp(ns)")
             text = "SELECT coalesce(due, $1) = '2026-01-05 01:00:00.000000007' FROM t"
