@@ -59,7 +59,7 @@ async def test_a_backfill_waits_for_the_bucket_and_every_node_reports_that(tmp_p
         await nodes.wait_for(has_all, "the stragglers")
 
 
-@pytest.mark.parametrize("configs", sampled([COMPACTED, {"retention.ms": "999999999"}], quick_count=1))
+@pytest.mark.parametrize("configs", sampled([COMPACTED, {}], quick_count=1))
 async def test_a_node_without_a_replica_caches_a_lookup_table_until_it_changes(tmp_path, monkeypatch, configs):
     time = SimpleNamespace(until=lambda is_done: until_true(is_done, what="the request"))
     async with spread_cluster(tmp_path, 2) as nodes, AsyncExitStack() as stack:
@@ -73,6 +73,9 @@ async def test_a_node_without_a_replica_caches_a_lookup_table_until_it_changes(t
         await other.node.topic_admin.create_topic(table)
         await put(other, {1: "old", 2: "two"})
         await one.define(NAMES)
+        if not configs:
+            # CREATE rejects a table that can expire, so it gets its limit afterwards.
+            await one.node.topic_admin.set_topic_configs("z", {"history.retention.ms": "999999999"})
         assert await look_up(one, 0) == "old"
         with monkeypatch.context() as patch:
             forbid_reads(patch)
