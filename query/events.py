@@ -125,7 +125,10 @@ class CheckedStream:
 def _depends_on_event_time(query: AggregateQuery | EventsQuery, span: TimeRange) -> bool:
     """Return whether wrong timestamps would make a result wrong. The mere order of raw records does not count."""
     columns = list_named_columns(query)
-    if columns is None or "_ts" in columns or span != ALL_TIME or query.complete is Complete.WATERMARK:
+    if columns is None or "_ts" in columns:
+        return True
+    is_limited_by_time = span != ALL_TIME or query.complete is Complete.WATERMARK
+    if is_limited_by_time:
         return True
     if isinstance(query, AggregateQuery):
         has_windows = query.every_ms is not None or query.every_months is not None

@@ -349,7 +349,10 @@ def align_times(trees: Sequence[ExpressionTree]) -> list[ExpressionTree]:
 
 def _to_unit(tree: ExpressionTree, unit: AttributeType, kind: AttributeType) -> ExpressionTree:
     """Convert a timestamp, or a duration in milliseconds, to the unit of a timestamp type. The result has `kind`."""
-    if not isinstance(tree.kind, AttributeType) or (factor := unit.cells_per_ms // tree.kind.cells_per_ms) == 1:
+    if not isinstance(tree.kind, AttributeType):
+        return tree
+    factor = unit.cells_per_ms // tree.kind.cells_per_ms
+    if factor == 1:
         return tree
     if isinstance(tree, Constant) and isinstance(tree.value, int):
         return Constant(tree.value * factor + tree.rest_ns * unit.cells_per_ms // NS_PER_MS, kind)

@@ -87,7 +87,9 @@ def diagnose(
         return index, causes[index]
     # The fix has to suit the other examples too, as when "3" is followed by "2.5".
     for document in documents:
-        if (value := fix.path.find(document)) is None or (widened := _widen(fix, value)) is None:
+        value = fix.path.find(document)
+        widened = None if value is None else _widen(fix, value)
+        if widened is None:
             continue
         if not has_values or declared_unit(widened) is declared_unit(fix):
             fix = widened

@@ -447,7 +447,8 @@ def _choose_time(found: Sequence[FoundField], record_count: int) -> tuple[FieldP
 
 
 def _without_markers(found: FoundField) -> FoundField:
-    return found._replace(values=[one for one in found.values if not (isinstance(one, str) and is_marker(one))])
+    values = [value for value in found.values if not (isinstance(value, str) and is_marker(value))]
+    return found._replace(values=values)
 
 
 def _as_time(found: FoundField) -> tuple[Field | None, Sequence[object]]:

@@ -258,7 +258,8 @@ class FieldSearch:
         counts = check(names)
         # Text is the last resort, so a field that has just become numbers can still return to it.
         for retype in (self._try_numbers, self._try_text):
-            if retyped := [name for name in names if retype(name, counts[name])]:
+            retyped = [name for name in names if retype(name, counts[name])]
+            if retyped:
                 counts |= check(retyped)
         for name in names:
             self._note_mixture(name, counts[name])

@@ -157,4 +157,8 @@ def _is_time(value: object) -> bool:
 
 
 def _classify(value: object) -> type:
-    return float if as_number(value) is not None else list if as_object(value) is not None else type(value)
+    if as_number(value) is not None:
+        return float
+    if as_object(value) is not None:
+        return list
+    return type(value)
