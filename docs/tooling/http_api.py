@@ -27,7 +27,7 @@ INTERNAL: Final = "Endpoints for Timesplit's own clients"
 SECTIONS: Final = {
     "Topics": r"/topics(/\{topic\}(/configs|/limits|/partitions|/unread|/proposal|/time-survey)?)?$",
     "Inserts and erasures": r"/topics/\{topic\}/(records|flush|leases|erasures|deletions)|/preview",
-    "Events, aggregates and SQL": r"/topics/\{topic\}/(events|aggregate|latest|offsets)|/sql|/queries",
+    "Events, aggregates and SQL": r"/topics/\{topic\}/(events|aggregate|latest|offsets)|/sql|/queries|/time$",
     "Splits and watermarks": r"/topics/\{topic\}/(splits|watermark|lateness|ticks)",
     "Consumer groups and apps": r"/groups|/topics/\{topic\}/groups|/apps",
     "Edge sync": r"(/topics/\{topic\})?/(sync|sources)",

@@ -9,8 +9,7 @@ from sharding.topics.batch_builder import NewRecord
 from store.decoding.lenient_json import drop_if_unencodable, is_too_deep, try_parse_object
 from store.errors import InvalidTimeError
 from store.model.events import TIMESTAMP_MS_MAX
-from store.model.time_arguments import check_epoch_ms
-from store.model.timestamps import parse_timestamp_ms
+from store.model.time_arguments import check_epoch_ms, parse_time_ms
 
 NULL: Final = b"null"
 Timestamp = Annotated[int, msgspec.Meta(ge=0, le=TIMESTAMP_MS_MAX)]
@@ -100,15 +99,12 @@ def _sanitize(value: object) -> object:
 
 def _parse_timestamp_ms(timestamp: int | str | None) -> int | None:
     """Convert an envelope's timestamp to epoch milliseconds. Raises: ValueError."""
-    if isinstance(timestamp, str):
-        if (found := parse_timestamp_ms(timestamp)) is None:
-            raise ValueError(f"timestamp: {timestamp[:60]!r} is not a time such as 2026-01-05T09:30:00Z")
-        if found < 0:
-            raise ValueError(f"timestamp: {timestamp} is before 1970")
-        return found
     if timestamp is None:
         return None
     try:
-        return check_epoch_ms(timestamp)
+        time_ms = parse_time_ms(timestamp) if isinstance(timestamp, str) else check_epoch_ms(timestamp)
     except InvalidTimeError as error:
         raise ValueError(f"timestamp: {error}") from error
+    if time_ms < 0:
+        raise ValueError(f"timestamp: {timestamp} is before 1970")
+    return time_ms

@@ -83,6 +83,7 @@ from .routes.streams import StreamEndpoints
 from .routes.sync import SyncEndpoints
 from .routes.ticks import TickEndpoints
 from .routes.time_survey import time_survey_handler
+from .routes.times import time_handler
 from .routes.topic_configs import topic_configs_handler
 from .routes.topic_limits import limits_handler
 from .routes.topics import TopicEndpoints
@@ -209,6 +210,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         limits_handler(node, now_ms),
         lease_handler(node, admission),
         StreamEndpoints(node, admission, settings, http_metrics, now_ms, is_stopping),
+        time_handler(now_ms),
         lateness_handler(node),
         PartitionEndpoints(node),
         decode_failures_handler(node),

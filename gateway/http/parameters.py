@@ -7,7 +7,7 @@ import re
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from datetime import tzinfo
+from datetime import UTC, tzinfo
 from enum import StrEnum
 from functools import lru_cache
 from typing import Final, TypeAlias, TypeVar
@@ -18,6 +18,7 @@ from store.errors import InvalidQueryError, InvalidTimeError
 from store.model import time_arguments as times
 from store.model.durations import try_parse_months
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
+from store.model.filter_times import check_time_numbers
 from store.model.identifiers import QUOTED, split_at_commas, unquote_name
 from store.model.name_suggestions import find_closest_name
 from store.model.queries import AggregateQuery, Complete, Condition, EventsQuery, Fill, Filter, Function, Measure, Order
@@ -50,10 +51,10 @@ NAMES_MAX = 256
 Choice = TypeVar("Choice", bound=StrEnum)
 
 
-def parse_time_ms(text: str, name: str, now_ms: int) -> int:
+def parse_time_ms(text: str, name: str, now_ms: int, zone: tzinfo = UTC) -> int:
     """Parse RFC 3339, epoch milliseconds, `now` or `now-15m` into epoch milliseconds. `name` is used in errors."""
     with _naming_parameter(name):
-        return times.parse_time_ms(text, now_ms)
+        return times.parse_time_ms(text, now_ms, zone)
 
 
 def parse_duration_ms(text: str, name: str) -> int:
@@ -86,11 +87,17 @@ def parse_time_range(parameters: QueryParams, now_ms: int) -> TimeRange:
 
 def parse_deletion_range(parameters: QueryParams, now_ms: int) -> TimeRange:
     """Parse `from` and `to`, which must both be present, more strictly than those of a query."""
+    zone = parse_default_zone(parameters)
     bounds: list[int] = []
     for name in ("from", "to"):
         with _naming_parameter(name):
-            bounds.append(times.parse_deletion_bound_ms(parameters[name], now_ms))
+            bounds.append(times.parse_deletion_bound_ms(parameters[name], now_ms, zone))
     return TimeRange(first_ms=bounds[0], end_ms=bounds[1])
+
+
+def parse_default_zone(parameters: QueryParams) -> tzinfo:
+    """Parse `tz` as the zone of the times that name none."""
+    return _parse_zone(parameters["tz"]) if "tz" in parameters else UTC
 
 
 def parse_events_query(parameters: QueryParams, now_ms: int) -> EventsQuery:
@@ -295,26 +302,30 @@ def _try_parse_quantile(word: str) -> float | None:
 
 
 def compare_text_numbers(query: QueryT, parameters: QueryParams, topic: Topic | None) -> QueryT:
-    """Return a parsed query with a filter that compares the topic's numbers in text as numbers."""
-    text_numbers = collect_text_numbers([topic])
-    return replace(query, conditions=parse_conditions(parameters, text_numbers)) if text_numbers else query
+    """Return a parsed query with a filter that compares the topic's numbers in text as numbers, and check its times."""
+    if _collect_text_numbers([topic]):
+        return replace(query, conditions=parse_conditions(parameters, [topic]))
+    check_time_numbers(query.conditions, None if topic is None else topic.schema)
+    return query
 
 
-def collect_text_numbers(topics: Iterable[Topic | None]) -> list[str]:
+def _collect_text_numbers(topics: Iterable[Topic | None]) -> list[str]:
     """Return the string attributes that hold numbers in any of these topics."""
     return [column for topic in topics if topic for column in list_text_numbers(topic.configs, topic.schema)]
 
 
-def parse_conditions(parameters: QueryParams, text_numbers: Sequence[str] = ()) -> list[Filter]:
-    """Parse the filter parameters into conditions.
+def parse_conditions(parameters: QueryParams, topics: Sequence[Topic | None] = ()) -> list[Filter]:
+    """Parse the filter parameters into conditions on these topics.
 
     They are `where=origin='JFK' and dep_delay>=60`, `key=AA` (short for `_key='AA'`), and `find=`, which searches for
     text anywhere in the record.
     """
     try:
-        found = parse_where(parameters["where"], text_numbers) if "where" in parameters else []
+        found = parse_where(parameters["where"], _collect_text_numbers(topics)) if "where" in parameters else []
     except InvalidQueryError as error:
         raise HttpError(400, str(error)) from error
+    for topic in topics:
+        check_time_numbers(found, None if topic is None else topic.schema)
     if (key := parameters.get("key")) is not None:
         found.append(Condition("_key", "=", key))
     if (text := parameters.get("find")) is not None:

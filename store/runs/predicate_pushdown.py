@@ -16,12 +16,12 @@ from ..limits.lazy import lazy_property
 from ..model.blocks import Block, BoolArray, Column
 from ..model.events import TimeRange
 from ..model.fields import TimeUnit
+from ..model.filter_times import parse_filter_time
 from ..model.numeric_comparisons import NUMERIC_OPERATORS, try_parse_decimal
 from ..model.queries import FILTER_DEPTH_MAX, AnyOf, Condition, Filter
 from ..model.schema import JSON_ADVICE, AttributeType, Schema
 from ..model.sources import Source, get_lateness
 from ..model.summaries import AttributeSummary, Summary, Value
-from ..model.timestamps import parse_timestamp
 from .predicate_masks import MaskEvaluator, Matches
 from .predicates import (
     CONTAINS,
@@ -274,15 +274,7 @@ def _convert(name: str, kind: AttributeType, sign: str, value: Value) -> Value:
         case AttributeType.LONG | AttributeType.TIMESTAMP | AttributeType.TIMESTAMP_US | AttributeType.TIMESTAMP_NS:
             unit = TimeUnit.ms if name == "_ts" else kind.time_unit
             if unit is not None and isinstance(value, str):
-                value = value if (parsed := parse_timestamp(value, unit.per_second)) is None else parsed
-                try:
-                    return _number(name, value)
-                except InvalidQueryError:
-                    advice = " For a relative time such as now-1h, use `from` and `to`." if name == "_ts" else ""
-                    raise InvalidQueryError(
-                        f"Cannot compare {name}, which is a time, with {value!r}. Use an ISO 8601 time such as"
-                        f" '2026-01-05T10:00:00Z', or a number of {unit.name} since 1970.{advice}"
-                    ) from None
+                return parse_filter_time(name, value, unit)
             return _number(name, value)
 
 

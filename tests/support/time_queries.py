@@ -4,10 +4,9 @@ import base64
 import http.client
 import json
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from urllib.parse import urlencode
 
-from store.model.time_arguments import EPOCH_SECONDS_RANGE
+from store.model.time_arguments import format_time_ms
 from tests.support.blocking_kafka import BlockingKafka
 from tests.support.out_of_order_stream import (
     AGGREGATES,
@@ -112,10 +111,8 @@ def matches_as_json(row: dict, event: Event) -> bool:
 
 
 def _to_parameter(value: object) -> object:
-    """Format a timestamp in early 1970 as a date, because the API would reject the number as likely seconds."""
-    if not isinstance(value, int) or value not in EPOCH_SECONDS_RANGE:
-        return value
-    return f"{datetime.fromtimestamp(value / 1000, UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
+    """Format a computed timestamp so that the API accepts it, whatever its digits are."""
+    return format_time_ms(value) if isinstance(value, int) else value
 
 
 def _bytes(value: object) -> bytes | None:

@@ -76,8 +76,7 @@ def test_the_console_accepts_and_rejects_the_same_durations() -> None:
     source = (Path(parameters.__file__).parent / "static" / "time.js").read_text()
     program = f"""globalThis.localStorage = {{ getItem: () => null }};
         {source}
-        const parse = (text) => {{ try {{ return -parseTime(`now-${{text}}`, 0); }} catch {{ return null; }} }};
-        console.log(JSON.stringify({json.dumps([*VALID, *INVALID])}.map(parse)));"""
+        console.log(JSON.stringify({json.dumps([*VALID, *INVALID])}.map(tryParseDuration)));"""
     command = ["node", "--input-type=module"]
     done = subprocess.run(command, input=program, capture_output=True, text=True, timeout=30, check=True)
     assert json.loads(done.stdout) == [*VALID.values(), *[None] * len(INVALID)]

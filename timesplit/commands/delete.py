@@ -62,7 +62,7 @@ def command(  # noqa: PLR0913 - one parameter per option
     This does not wait for a standby, which deletes them only while it is copied. See `timesplit standby status` there.
     """
     bounds = parse_time_options(**{"from": first, "to": end})
-    for option, text in (("from", first), ("to", end)):  # With --local, the node sees only a rewritten text.
+    for option, text in bounds.items():
         try:
             parse_deletion_bound_ms(text, now_ms=0)
         except InvalidTimeError as error:

@@ -3,7 +3,7 @@
 import re
 import time
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
 from typing import Any, Final, TypeVar
 
 import click
@@ -66,23 +66,21 @@ def parse_time_options(**given: str | None) -> dict[str, str]:
     """
     now_ms = int(time.time() * 1000)
     found = {name: text for name, text in given.items() if text is not None}
-    try:
-        values = {name: times.parse_time_ms(text, now_ms) for name, text in found.items()}
-    except InvalidTimeError as error:
-        invalid = next(name for name, text in found.items() if _is_invalid(text, now_ms))
-        raise click.UsageError(f"Invalid --{invalid}: {error}") from error
+    values = {name: parse_time_ms(text, f"--{name}", now_ms) for name, text in found.items()}
     if {"from", "to"} <= values.keys() and values["from"] > values["to"]:
         relative = [found[name].startswith("now") for name in ("from", "to")]
         # If only one end is relative to now, the order depends on the node's clock, so the node checks it.
         if relative[0] == relative[1]:
             raise click.UsageError("--from must not be later than --to.")
-    return {name: _add_local_zone(text) for name, text in found.items()} if is_local() else found
+    return {name: times.add_utc_offset(text, _get_zone()) for name, text in found.items()}
 
 
-def parse_time_ms(text: str, option: str) -> int:
+def parse_time_ms(text: str, option: str, now_ms: int | None = None) -> int:
     """Parse the time given for an option into epoch milliseconds. Raises UsageError if it is invalid."""
+    if now_ms is None:
+        now_ms = int(time.time() * 1000)
     try:
-        return times.parse_time_ms(_add_local_zone(text) if is_local() else text, int(time.time() * 1000))
+        return times.parse_time_ms(text, now_ms, _get_zone())
     except InvalidTimeError as error:
         raise click.UsageError(f"Invalid {option}: {error}") from error
 
@@ -100,7 +98,11 @@ def localize_conditions(where: str, types: Mapping[str, str]) -> str:
 
     def localize_value(written: str) -> str:
         value = written.strip("'")
-        return written if (zoned := _add_local_zone(value)) == value else f"'{zoned}'"
+        try:
+            zoned = times.add_utc_offset(value, None)
+        except InvalidTimeError as error:
+            raise click.UsageError(f"Invalid --where: {error}") from error
+        return written if zoned == value else f"'{zoned}'"
 
     def localize(condition: re.Match[str]) -> str:
         name = unquote_name(condition["name"])
@@ -114,21 +116,9 @@ def localize_conditions(where: str, types: Mapping[str, str]) -> str:
     return _CONDITION.sub(localize, where)
 
 
-def _is_invalid(text: str, now_ms: int) -> bool:
-    try:
-        times.parse_time_ms(text, now_ms)
-    except InvalidTimeError:
-        return True
-    return False
-
-
-def _add_local_zone(text: str) -> str:
-    try:
-        parsed = datetime.fromisoformat(text)
-        # A string of digits is epoch milliseconds, even if it looks like a date without dashes.
-        return text if parsed.tzinfo is not None or text.isdecimal() else parsed.astimezone().isoformat()
-    except ValueError, OverflowError:
-        return text
+def _get_zone() -> tzinfo | None:
+    """Return the zone of the given times that name none, where None is this machine's."""
+    return None if is_local() else UTC
 
 
 def is_local() -> bool:

@@ -19,6 +19,7 @@ from store.errors import InvalidTimeError
 from store.model.durations import parse_duration_ms
 from store.model.events import TIMESTAMP_MS_MAX
 from store.model.time_arguments import check_epoch_ms
+from store.model.timestamps import format_timestamp_ms
 
 from ..errors import InvalidArgumentError
 
@@ -45,13 +46,19 @@ def format_time_argument(name: str, value: TimeArgument) -> str:
 
 
 def format_deletion_bound(name: str, value: TimeArgument) -> str:
-    """Format a time like `format_time_argument`, but round a part of a millisecond up."""
+    """Format a time like `format_time_argument`, but raise InvalidArgumentError for a part of a millisecond."""
     text = format_time_argument(name, value)
     if isinstance(value, datetime):
         has_part = bool(value.microsecond % 1_000 or getattr(value, "nanosecond", 0))  # pandas has nanoseconds.
     else:
         has_part = isinstance(value, np.datetime64) and value != np.datetime64(_to_epoch_ms(name, value), "ms")
-    return (datetime.fromisoformat(text) + MILLISECOND).isoformat() if has_part else text
+    if has_part:
+        time_ms = _to_epoch_ms(name, value)
+        raise InvalidArgumentError(
+            f"{name}: {value} is not a whole millisecond, and a deletion compares the timestamps of records, which are."
+            f' Round it, or pass "{format_timestamp_ms(time_ms)}" or "{format_timestamp_ms(time_ms + 1)}".'
+        )
+    return text
 
 
 def format_origin(origin: TimeArgument) -> str:

@@ -37,9 +37,10 @@ class DeletionEndpoints:
         "GET /topics/{topic}/deletions",
         PERMISSION,
         DeletionPreview,
-        parameters=("from", "to", *KEY_NAMES),
+        parameters=("from", "to", "tz", *KEY_NAMES),
         required=("from", "to"),
         descriptions={
+            "tz": "The time zone of a bound that names none. The default is UTC.",
             "key": "Count only the records with this key, also in Avro, Protobuf or JSON. It can be repeated.",
             "key_base64": "Count only the records with exactly these bytes as their key. It can be repeated.",
         },
@@ -48,8 +49,8 @@ class DeletionEndpoints:
         """Count the records that a deletion of a time range would remove, and get the requests that delete them."""
         access = _authorize(request)
         others = [item for item in request.query_params.multi_items() if item[0] not in KEY_NAMES]
-        bounds = read_parameters(QueryParams(others), BOUNDS.union(KEY_NAMES))
-        if bounds.keys() != BOUNDS:
+        bounds = read_parameters(QueryParams(others), BOUNDS.union(KEY_NAMES, ["tz"]))
+        if not BOUNDS.issubset(bounds):
             raise HttpError(400, "The parameters from and to are both required.")
         span = parse_deletion_range(bounds, self.node.now_ms())
         ticket = self.admission.admit_query()

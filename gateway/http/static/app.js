@@ -11,13 +11,14 @@ import { drawHeader } from "./header.js";
 import { listenToKeys, showHelp } from "./shortcuts.js";
 import { showUser, showWarnings } from "./login.js";
 import { clearStatuses, drawStatus, refreshStatuses } from "./materialized.js";
-import { defaultRange, resolveRange } from "./range.js";
+import { InvalidRangeError, defaultRange, resolveRange } from "./range.js";
 import { SCREENS, TABS } from "./screens.js";
 import { COUNT_NOTE, clearSidebar, countRecords, drawSidebar, hasAllOffsets } from "./sidebar.js";
 import { findTopic, isInternal, toBaseName } from "./topic_names.js";
 import { formatBytes, formatNumber } from "./format.js";
 import { drawMirror, isWritable } from "./mirrors.js";
 import { clearStandby, isStandby, refreshStandby } from "./standby.js";
+import { formatClock, withZone, zone } from "./time.js";
 
 const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000;
 
@@ -94,14 +95,16 @@ async function buildContext(screenModule, isUserChange) {
   const key = screenModule.loadFrame || screenModule.isStandalone || screenModule.isCatalogOnly ? "" : `topic ${view.topic}`, startedAt = performance.now();
   if (!isUserChange || !key || cached.key !== key || startedAt - cached.at > METADATA_TTL_MS) cached = { key, at: startedAt, facts: await fetchMetadata(screenModule) };
   const { facts } = cached, now = Date.now(), range = { from: view.from || facts.frame?.defaultRange || defaultRange(facts, now), to: view.to };
-  let span;
+  let span, rangeProblem = null;
   try {
-    span = resolveRange(range, facts, now);
-  } catch {
+    span = await resolveRange(range, facts, now);
+  } catch (error) {
+    if (!(error instanceof InvalidRangeError)) throw error;
+    rangeProblem = error.message;
     Object.assign(range, { from: "all", to: "" });
-    span = resolveRange(range, facts, now);
+    span = await resolveRange(range, facts, now);
   }
-  return { ...facts, now, span, range, axis: new Axis(measureAxisWidth(screenModule), span) };
+  return { ...facts, now, span, range, rangeProblem, axis: new Axis(measureAxisWidth(screenModule), span) };
 }
 
 function drawTitle({ topic, frame, count, splits, watermark }) {
@@ -117,7 +120,8 @@ function drawTitle({ topic, frame, count, splits, watermark }) {
     fact(topic.partitions, topic.partitions === 1 ? "partition" : "partitions"), sizeFact(true, "in Parquet files"), sizeFact(false, "unsealed"),
     watermark?.late_count > 0 && fact(formatNumber(watermark.late_count), watermark.late_count === 1 ? "late event" : "late events")]);
   render(byId("title"), make("h2", {}, frame?.title ?? heading ?? topic.name), facts,
-    make("details.calls.right", {}, make("summary", {}, "API calls"), make("div.box", {}, list)));
+    make("span.quiet.right", {}, `times in ${zone.name}`),
+    make("details.calls", {}, make("summary", {}, "API calls"), make("div.box", {}, list)));
 }
 
 function drawWelcome({ cluster }) {
@@ -243,8 +247,8 @@ async function handleError(error) {
     denial = null;
     await showUser(startSession).catch(() => {});
   }
-  unreachableSince ??= error instanceof NetworkError ? new Date() : null;
-  const text = error instanceof NetworkError ? `The node has not responded since ${unreachableSince.toLocaleTimeString("en-GB")}. The data shown is from that time. Retrying every 2 s.` : error.title && error.status !== 403 ? `${error.title}: ${error.message}` : describeFailure(error);
+  unreachableSince ??= error instanceof NetworkError ? Date.now() : null;
+  const text = error instanceof NetworkError ? `The node has not responded since ${withZone(formatClock(unreachableSince))}. The data shown is from that time. Retrying every 2 s.` : error.title && error.status !== 403 ? `${error.title}: ${error.message}` : describeFailure(error);
   byId("problem").textContent = text;
   byId("problem").hidden = isLocked;
 }

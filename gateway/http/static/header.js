@@ -6,20 +6,23 @@ import { renderChartToggle } from "./chart_toggle.js";
 import { byId, make, render } from "./dom.js";
 import { formatSpan, isLive, rangePicker, toRangeParams } from "./range.js";
 import { densityParams, drawStrip, overviewRange } from "./overview.js";
-import { formatClock, formatTimestamp, toTimeParam, zone } from "./time.js";
+import { formatClock, formatTimestamp, toTimeParam, tryFromTimeParam, zone } from "./time.js";
 import { formatDuration } from "./format.js";
 
 const DENSITY_MS = 10_000, DAY_MS = 864e5;
 const density = new LatestRequest();
 let cached = { path: "", rows: [] };
 
-function drawRange({ span, range, now, topic, watermark }, isChartCollapsible) {
+function drawRange({ span, range, rangeProblem, now, topic, watermark }, isChartCollapsible) {
   const pick = (found) => updateView(toRangeParams(found));
   const button = (text, label, key, run, isOff = false) => make("button", {
     type: "button", "aria-label": label, title: `${label} (${key})`, "data-key": key, disabled: isOff, onclick: run,
   }, text);
   // Use the range in the URL, so that a second click builds on the first even if that has not been drawn yet.
-  const ends = () => (/^\d+$/.test(view.from) && /^\d+$/.test(view.to) ? [Number(view.from), Number(view.to)] : span);
+  const ends = () => {
+    const inUrl = [view.from, view.to].map(tryFromTimeParam);
+    return inUrl.includes(null) ? span : inUrl;
+  };
   const shift = (by) => pick(ends().map((ms, _, [first, end]) => ms + by * (end - first)));
   const scale = (by) => pick(ends().map((ms, index, [first, end]) => ms + (index ? 1 : -1) * (by - 1) * (end - first) / 2));
   const mark = watermark?.watermark ?? null, ago = mark === null ? 0 : now - mark;
@@ -29,6 +32,7 @@ function drawRange({ span, range, now, topic, watermark }, isChartCollapsible) {
       button("−", "zoom out", "-", () => scale(2)), button("+", "zoom in", "+", () => scale(0.5))),
     isLive(range) && make("span.live", {}, "live"),
     make("span.exact", {}, formatSpan(span), make("small", {}, ` ${zone.name}`)),
+    rangeProblem && make("span.refusal", {}, `The range in the link is invalid: ${rangeProblem}`),
     isChartCollapsible && renderChartToggle(),
     (mark !== null || source) && make("span.final.right", { title: "the watermark: events that arrive with an older timestamp are late" },
       make("i.watermark"), mark === null ? "nothing is final yet" : ago < DAY_MS && ago >= 0 ? `final up to ${formatClock(mark)}, ${formatDuration(ago)} ago` : `final up to ${formatTimestamp(mark)}`,

@@ -6,21 +6,15 @@ import { confirmAction } from "./confirm.js";
 import { make, render, withCode } from "./dom.js";
 import { formatNumber, pluralize } from "./format.js";
 import { actionForm, field, section, textInput } from "./forms.js";
-import { formatTimestamp, parseTime } from "./time.js";
+import { formatTimestamp, withZone, zone } from "./time.js";
 
-const describeRange = ({ from_ms, to_ms }) => `from ${formatTimestamp(from_ms)} up to ${formatTimestamp(to_ms)}`;
+const describeRange = ({ from_ms, to_ms }) => withZone(`from ${formatTimestamp(from_ms)} up to ${formatTimestamp(to_ms)}`);
 const quoteForShell = (text) => (/^[\w.:-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 function formatCommand(name, { from_ms, to_ms }, keys) {
   const [first, end] = [from_ms, to_ms].map((ms) => new Date(ms).toISOString());
   const keyOptions = keys.map((key) => ` --key=${quoteForShell(key)}`).join("");
   return `timesplit delete --from ${first} --to ${end}${keyOptions} -- ${quoteForShell(name)}`;
-}
-
-function readTime(input, label, now) {
-  const ms = parseTime(input.value, now);
-  if (!Number.isFinite(ms)) throw new Error(`Enter a time in “${label}”, such as 2026-01-06 or 2026-01-06 12:00.`);
-  return new Date(ms).toISOString();
 }
 
 function describeProgress(erasure) {
@@ -37,14 +31,13 @@ function renderNextSteps({ advice, refresh_statements: statements }) {
   ];
 }
 
-export function openDeletion({ path, topic, now: openedNow }) {
+export function openDeletion({ path, topic }) {
   const first = textInput({ required: true }), end = textInput({ required: true }), keyLines = make("textarea", { rows: 2, spellcheck: "false" });
   const nextSteps = make("div"), progress = make("div", { role: "status" });
-  let now = openedNow;
 
   async function countAndDelete() {
     const keys = keyLines.value.split("\n").filter(Boolean);
-    const query = new URLSearchParams([["from", readTime(first, "from", now)], ["to", readTime(end, "up to", now)], ...keys.map((key) => ["key", key])]);
+    const query = new URLSearchParams([["from", first.value.trim()], ["to", end.value.trim()], ["tz", zone.name], ...keys.map((key) => ["key", key])]);
     const preview = await callApi(`${path}/deletions?${query}`);
     if (!preview.count) return [`There are no matching records ${describeRange(preview)}.`, ...preview.notices].join(" ");
     if (preview.requests.length > 1) {
@@ -67,12 +60,11 @@ export function openDeletion({ path, topic, now: openedNow }) {
   }
 
   const form = actionForm({ action: "Count records…", run: countAndDelete },
-    field("from", first, "The start of the range, such as 2026-01-06."), field("up to", end, "The end of the range, which is not included."),
+    field("from", first, `The start of the range, such as 2026-01-06 (${zone.name}).`), field("up to", end, `The end of the range (${zone.name}), which is not included.`),
     field("keys", keyLines, "One key on each line. Leave this empty to delete the records of all keys."));
   return {
     node: section("Delete a time range", form, progress, nextSteps),
-    async refresh(context) {
-      ({ now } = context);
+    async refresh() {
       const { erasures } = await callApi(`${path}/erasures`);
       const lines = new Set(erasures.filter((erasure) => "from_ms" in erasure).map(describeProgress));
       render(progress, [...lines].map((line) => make("p", {}, line)));

@@ -5,7 +5,8 @@ import { callApi } from "./api.js";
 import { confirmAction } from "./confirm.js";
 import { make } from "./dom.js";
 import { actionForm, choiceInput, field, textInput } from "./forms.js";
-import { parseTime, zone } from "./time.js";
+import { toTimeParam, zone } from "./time.js";
+import { fetchTime } from "./typed_times.js";
 
 const FORMATS = [["json", "JSON"], ["text", "text"], ["tombstone", "tombstone (no value)"]];
 
@@ -34,19 +35,25 @@ export function openProducer({ path, topic: { name } }) {
   const value = make("textarea", { rows: 8, spellcheck: "false", placeholder: '{"temperature": 21.5}' }), headers = make("textarea", { rows: 2, spellcheck: "false" });
   const format = choiceInput(FORMATS, { onchange: () => { value.disabled = format.value === "tombstone"; } });
 
-  function readRecord() {
+  async function readTimestamp() {
+    if (!time.value.trim()) return null;
+    const parsed = await fetchTime(time.value);
+    return toTimeParam(parsed.time_ms);
+  }
+
+  async function readRecord() {
     if (format.value === "json") checkJson(value.value);
     // The API replaces such a text with null, which would turn the record into a tombstone.
     if (![key, value, headers].every((one) => one.disabled || one.value.isWellFormed())) throw new Error("The record contains half of a Unicode character, which UTF-8 cannot encode. Remove it, or paste the text again.");
     return {
       // JSON is sent as text too, so that it is stored exactly as typed.
       value: format.value === "tombstone" ? null : value.value, value_format: "text", key: key.value || null, headers: parseHeaders(headers.value),
-      partition: partition.value === "" ? null : partition.valueAsNumber, timestamp: time.value.trim() ? parseTime(time.value, Date.now()) : null,
+      partition: partition.value === "" ? null : partition.valueAsNumber, timestamp: await readTimestamp(),
     };
   }
 
   async function run() {
-    const record = readRecord();
+    const record = await readRecord();
     let stored = null;
     const produce = async () => { [stored] = (await callApi(`${path}/records`, { method: "POST", body: { records: [record] } })).records; };
     if (record.value !== null || record.key === null) await produce();

@@ -3,7 +3,7 @@
 import { LatestRequest, LoginRequiredError, callApi } from "./api.js";
 import { byId, make, replace, withCode } from "./dom.js";
 import { formatDuration, pluralize } from "./format.js";
-import { formatIsoTime } from "./time.js";
+import { formatIsoTime, withZone } from "./time.js";
 import { renderTopicLink } from "./topic_names.js";
 
 const REFRESH_MS = 5_000, LAGGING_MS = 60_000;
@@ -45,9 +45,9 @@ function renderStatus(status, problem, topics) {
   const source = status.source === null ? "a topic that you may not describe" : renderTopicLink(topics, status.source);
   return [
     make("div.line", {}, make("span", {}, "Materialized view of ", source), problem ? warn(problem) : make("span.tag", {}, status.state),
-      status.complete_before !== null ? fact("complete before", formatIsoTime(status.complete_before)) : !problem && make("span.quiet", {}, "waiting for the source's watermark"),
+      status.complete_before !== null ? fact("complete before", withZone(formatIsoTime(status.complete_before))) : !problem && make("span.quiet", {}, "waiting for the source's watermark"),
       status.lag_ms !== null && fact("lag", formatDuration(status.lag_ms)), status.missed_count > 0 && warn(`missed ${pluralize(status.missed_count, "late event")}`),
-      status.skipped_before !== null && warn(`rows may be missing before ${formatIsoTime(status.skipped_before)}`)),
+      status.skipped_before !== null && warn(`rows may be missing before ${withZone(formatIsoTime(status.skipped_before))}`)),
     problem === "blocked" && make("p.refusal", {}, status.error ?? `Viewing the cause requires the Read permission on ${status.source === null ? "its source" : `topic ${status.source}`}.`),
     status.waiting_for && make("p.quiet", {}, withCode(status.waiting_for)),
     status.definition !== null && make("details.definition", {}, make("summary", {}, "Definition"), make("pre", {}, status.definition),

@@ -1,7 +1,7 @@
 // The status of topics that `timesplit mirror` copies from Kafka: a tag in the sidebar, and a panel.
 
 import { byId, make, replace, withCode } from "./dom.js";
-import { formatIsoTime } from "./time.js";
+import { formatTimestamp, withZone } from "./time.js";
 
 const BEHIND_MS = 60_000;
 let drawn = "";
@@ -24,7 +24,7 @@ export function drawMirror(topic) {
   if (drawn === (drawn = JSON.stringify([state, problem]))) return;
   replace(byId("mirror"), state && [
     make("div.line", {}, make("span", {}, "Read-only mirror of Kafka cluster ", make("code", {}, state.source.cluster_id)), problem && make("span.tag.warns", {}, problem),
-      make("span.fact", {}, "last caught up ", make("b", {}, state.caught_up_ms === null ? "never" : formatIsoTime(new Date(state.caught_up_ms).toISOString())))),
+      make("span.fact", {}, "last caught up ", make("b", {}, state.caught_up_ms === null ? "never" : withZone(formatTimestamp(state.caught_up_ms))))),
     problem && make("p.quiet", {}, withCode("Records may be missing, and final results wait for them. Check that `timesplit mirror run` is running, and read its output.")),
   ]);
 }

@@ -4,7 +4,7 @@ import { callApi, topicPath } from "./api.js";
 import { updateView, view } from "./url_state.js";
 import { make, render, renderNull, toggleGroup } from "./dom.js";
 import { addCondition, literal } from "./filter.js";
-import { formatEpoch, formatTimestamp, getTimeUnit, toTimeParam } from "./time.js";
+import { formatEpoch, formatTimestamp, getTimeUnit, toTimeParam, withZone } from "./time.js";
 import { pluralize } from "./format.js";
 
 const SHOWN_MAX = 100_000, NULLS_SHOWN_MAX = 2;
@@ -59,13 +59,18 @@ export function unwrapPayload(text) {
 /** Quote text for a POSIX shell. */
 export const shellQuote = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
+function toPythonTime(ms) {
+  const text = toTimeParam(ms);
+  return text === String(ms) ? text : JSON.stringify(text);
+}
+
 export function fetchCommands(topic, record, kafka) {
   const { _ts: ts, _partition: partition, _offset: offset } = record;
   const where = `_partition=${partition} and _offset=${offset}`;
   return {
     kcat: `kcat -C -b ${kafka} -t ${topic.name} -p ${partition} -o ${offset} -c 1 -J`,
     curl: `curl -G ${shellQuote(`${location.origin}/api/v1${topicPath(topic.name)}/events`)} \\\n  -d from=${toTimeParam(ts)} -d to=${toTimeParam(ts + 1)} \\\n  --data-urlencode ${shellQuote(`where=${where}`)}`,
-    Python: `import timesplit\n\nwith timesplit.connect(${JSON.stringify(location.origin)}) as database:\n    print(database.events(${JSON.stringify(topic.name)}, start=${ts}, end=${ts + 1}, where=${JSON.stringify(where)}))`,
+    Python: `import timesplit\n\nwith timesplit.connect(${JSON.stringify(location.origin)}) as database:\n    print(database.events(${JSON.stringify(topic.name)}, start=${toPythonTime(ts)}, end=${toPythonTime(ts + 1)}, where=${JSON.stringify(where)}))`,
   };
 }
 
@@ -73,8 +78,10 @@ function fields(topic, record, names) {
   return names.map((name) => {
     // An integer beyond 2^53 arrives as a string, but must not be quoted in a condition.
     const kind = topic.columns[name], unit = getTimeUnit(kind), value = typeof record[name] === "string" && (unit || kind === "long") ? BigInt(record[name]) : record[name];
+    const needsPrefix = unit === "ms" && value !== null && toTimeParam(value) !== String(value);
+    const constant = needsPrefix ? toTimeParam(value) : value;
     const filter = (sign, text) => make("button", {
-      type: "button", title: `only where ${name} ${text} ${value}`, "aria-label": `${name} ${text} ${value}`, onclick: () => updateView({ where: addCondition(view.where ?? "", name, sign, value), rec: "" }),
+      type: "button", title: `only where ${name} ${text} ${value}`, "aria-label": `${name} ${text} ${value}`, onclick: () => updateView({ where: addCondition(view.where ?? "", name, sign, constant), rec: "" }),
     }, sign === "=" ? "=" : "≠");
     return [make("dt", {}, name.split(/(?<=\.)/).map((step) => [step, make("wbr")])), make("dd", {}, value === null ? renderNull() : unit ? formatEpoch(value, unit) : literal(value),
       value !== null && make("span.joined.small", {}, filter("=", "is"), filter("!=", "is not")))];
@@ -115,7 +122,7 @@ export function drawRecord(target, { topic, record, kafka, close, step }) {
   const attributes = renderAttributes(topic, record), [day, clock] = formatTimestamp(record._ts).split(" ");
   const payload = value && unwrapPayload(value), keyPayload = key && unwrapPayload(key);
   render(target,
-    make("div.line", {}, make("h3", {}, clock ?? day), clock && make("small", {}, day), record._unsettled && make("span.tag", {}, "not final yet"), record._late && make("span.tag.late-tag", {}, "late"),
+    make("div.line", {}, make("h3", {}, clock ?? day), clock && make("small", {}, withZone(day)), record._unsettled && make("span.tag", {}, "not final yet"), record._late && make("span.tag.late-tag", {}, "late"),
       make("span.joined.right", {}, button("↑", "newer record", () => step(-1)), button("↓", "older record", () => step(1)), button("×", "close the record", close))),
     record._late && make("p.was-late", {}, "This record arrived after the watermark had passed its timestamp, so no final window includes it."),
     make("div.sides", {},

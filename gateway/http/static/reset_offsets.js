@@ -3,16 +3,17 @@
 import { LatestRequest, callApi } from "./api.js";
 import { announce, make, render } from "./dom.js";
 import { VirtualTable } from "./virtual_table.js";
-import { day, formatTimestamp, parseTime } from "./time.js";
+import { day, formatTimestamp, toTimeParam, tryFromTimeParam, zone } from "./time.js";
+import { fetchTime } from "./typed_times.js";
 import { formatNumber, pluralize } from "./format.js";
 
 const ENDS = ["earliest", "latest"];
-const PRESETS = [["earliest", () => "earliest"], ["midnight", () => formatTimestamp(parseTime(day(Date.now()), Date.now()))], ["1 h ago", () => "now-1h"], ["latest", () => "latest"]];
+const PRESETS = [["earliest", () => "earliest"], ["midnight", () => day(Date.now())], ["1 h ago", () => "now-1h"], ["latest", () => "latest"]];
 
 const formatSigned = (count) => (count > 0 ? `+${formatNumber(count)}` : formatNumber(count).replace("-", "−"));
 
 export class OffsetReset {
-  #callbacks; #previewRequest = new LatestRequest(); #rows; #input; #errorText; #table; #actions;
+  #callbacks; #previewRequest = new LatestRequest(); #rows; #input; #zoneName = make("span.quiet"); #errorText; #table; #actions;
   #group = null; #path = ""; #topic = null; #members = 0; #to = null; #preview = null; #before = null; #isReadOnly = false; #isStandby = false; #isBusy = false; #isLoading = false; #drawn = "";
   isDragging = false;
 
@@ -27,7 +28,7 @@ export class OffsetReset {
     const quick = PRESETS.map(([text, value]) => make("button", { type: "button", onclick: () => this.#loadPreview(value()) }, text));
     this.node = make("section.elsewhere", { "aria-labelledby": "elsewhere-name" },
       make("form.controls", { onsubmit: submit }, make("h3", { id: "elsewhere-name" }, make("label", { for: "aim" }, "Reset offsets")), this.#input,
-        make("button", {}, "Preview"), make("span.joined", {}, quick), this.#errorText), this.#table, this.#actions);
+        this.#zoneName, make("button", {}, "Preview"), make("span.joined", {}, quick), this.#errorText), this.#table, this.#actions);
     this.#rows = new VirtualTable(this.#table, { label: "partitions", rowAt: (n) => this.#offsets[n] ?? null });
   }
 
@@ -41,6 +42,7 @@ export class OffsetReset {
     if (topic !== this.#topic) this.reset();
     [this.#isReadOnly, this.#isStandby] = [isReadOnly, isStandby];
     this.node.firstChild.hidden = isReadOnly || isStandby;
+    this.#zoneName.textContent = zone.name;
     this.#path = path;
     this.#group = described;
     this.#topic = topic;
@@ -48,7 +50,7 @@ export class OffsetReset {
     this.#draw();
   }
 
-  aim(ms) { this.#loadPreview(String(Math.round(ms))); }
+  aim(ms) { this.#loadPreview(toTimeParam(Math.round(ms))); }
 
   drag(ms, isDone) {
     this.isDragging = !isDone;
@@ -69,21 +71,18 @@ export class OffsetReset {
   async #loadPreview(text) {
     const requested = text.trim();
     this.#errorText.textContent = "";
-    try {
-      this.#to = ENDS.includes(requested) ? requested : parseTime(requested, Date.now());
-    } catch (error) {
-      this.#errorText.textContent = error.message;
-      return;
-    }
-    this.#input.value = /^\d+$/.test(requested) ? formatTimestamp(this.#to) : requested;
+    const computedMs = tryFromTimeParam(requested);
+    this.#input.value = computedMs === null ? requested : formatTimestamp(computedMs);
+    this.#to = computedMs;
     // Discard the old preview, which no longer shows what the button would do.
     this.#preview = null;
     this.#isLoading = true;
     this.#draw();
     this.#callbacks.onTargetChange();
     try {
-      const found = await this.#previewRequest.run(`${this.#path} ${this.#to} ${Date.now()}`, (signal) => this.#post({ ...this.#requestBody, preview: true }, signal));
+      const found = await this.#previewRequest.run(`${this.#path} ${requested} ${Date.now()}`, (signal) => this.#fetchPreview(computedMs ?? requested, signal));
       if (!found) return;
+      this.#to = found.to;
       this.#preview = found.offsets;
       this.#isLoading = false;
       this.#draw();
@@ -96,9 +95,16 @@ export class OffsetReset {
     }
   }
 
-  // Send an ISO timestamp, because the API rejects a number that looks like seconds.
-  get #requestBody() {
-    return { to: typeof this.#to === "number" ? new Date(this.#to).toISOString() : this.#to, topics: { [this.#topic]: null } };
+  /** Preview a target. A typed time becomes a timestamp first, so that the reset does what the preview has shown. */
+  async #fetchPreview(target, signal) {
+    const isTyped = typeof target === "string" && !ENDS.includes(target);
+    const to = isTyped ? Number((await fetchTime(target, signal)).time_ms) : target;
+    const { offsets } = await this.#post({ ...this.#makeBody(to), preview: true }, signal);
+    return { to, offsets };
+  }
+
+  #makeBody(to) {
+    return { to: typeof to === "number" ? toTimeParam(to) : to, topics: { [this.#topic]: null } };
   }
 
   #post(body, signal) { return callApi(`${this.#path}/offsets`, { method: "POST", body, signal }); }
@@ -165,7 +171,7 @@ export class OffsetReset {
     const summary = this.#preview && this.#summarize(), hasMembers = this.#members > 0;
     render(this.#actions,
       this.#isLoading && make("span.tag", {}, "loading…"),
-      summary && make("button.main", { type: "button", "data-key": "move", disabled: this.#isBusy || hasMembers || summary.isNoop, onclick: () => this.#move(this.#requestBody, false) }, summary.text),
+      summary && make("button.main", { type: "button", "data-key": "move", disabled: this.#isBusy || hasMembers || summary.isNoop, onclick: () => this.#move(this.#makeBody(this.#to), false) }, summary.text),
       summary && make("button", { type: "button", "data-key": "leave it", onclick: () => { this.reset(); this.#draw(); this.#callbacks.onTargetChange(); } }, "Cancel"),
       summary && make("span.quiet", {}, hasMembers ? `The group has ${pluralize(this.#members, "active member")}. Stop all consumers before resetting offsets.` : "The group resumes from the new offsets when a consumer joins. This can be undone."),
       this.#before && make("span", {}, "The offsets were reset."),

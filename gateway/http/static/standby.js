@@ -3,7 +3,7 @@
 import { LatestRequest, LoginRequiredError, callApi } from "./api.js";
 import { byId, make, replace, withCode } from "./dom.js";
 import { formatDuration, formatNumber } from "./format.js";
-import { formatTimestamp } from "./time.js";
+import { formatTimestamp, withZone } from "./time.js";
 import { renderTopicLink } from "./topic_names.js";
 
 /** The request reads every shard, so it is sent less often than the console refreshes. */
@@ -42,7 +42,7 @@ export function clearStandby() {
 }
 
 const warn = (text) => make("span.tag.warns", {}, text);
-const renderTime = (label, ms) => make("span.fact", {}, `${label} `, make("b", {}, formatTimestamp(ms - (ms % 1_000))));
+const renderTime = (label, ms) => make("span.fact", {}, `${label} `, make("b", {}, withZone(formatTimestamp(ms - (ms % 1_000)))));
 
 function renderProgress({ complete_ms: completeMs, exact_ms: exactMs, now_ms: nowMs, is_exact: isExact }) {
   if (completeMs === null) return warn("has not caught up yet");

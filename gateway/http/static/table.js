@@ -11,6 +11,7 @@ import { VirtualTable } from "./virtual_table.js";
 import { Tail } from "./tail.js";
 import { formatNumber, pluralize } from "./format.js";
 import { isWritable } from "./mirrors.js";
+import { toTimeParam } from "./time.js";
 
 const POSITION_COLUMNS = ["_ts", "_partition", "_offset"], FORMATS = ["csv", "json", "parquet", "arrow"], SAMPLED_VALUES = 10;
 const TEXT_NOT_FOUND = "No records match. Avro and Protobuf values are searched as bytes, so filter them by an attribute.";
@@ -98,7 +99,7 @@ export class RecordTable {
 
   #drawHeader() {
     const { topic, path, span } = this.#context, count = this.#source?.count ?? 0;
-    const params = new URLSearchParams({ from: Math.floor(span[0]), to: Math.ceil(span[1]), ...(view.where ? { where: view.where } : {}) });
+    const params = new URLSearchParams({ from: toTimeParam(Math.floor(span[0])), to: toTimeParam(Math.ceil(span[1])), ...(view.where ? { where: view.where } : {}) });
     const tail = toggleGroup("records", [["", "paused"], ["1", "live tail"]], view.tail ?? "", (tail) => updateView({ tail, rec: "" }));
     render(this.#head, make("h3", {}, "Records"),
       make("span.quiet", {}, view.tail ? "live" : `${pluralize(count, view.late ? "late record" : "record")} in this range, newest first`),

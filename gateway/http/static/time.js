@@ -1,4 +1,4 @@
-// Formatting and parsing of timestamps, and tick marks for a time axis. All timestamps are in epoch milliseconds.
+// Formatting of timestamps, and tick marks for a time axis. All timestamps are in epoch milliseconds.
 
 export const SECOND = 1000, MINUTE = 60 * SECOND, HOUR = 60 * MINUTE, DAY = 24 * HOUR;
 const UNITS = { ms: 1, s: SECOND, m: MINUTE, h: HOUR, d: DAY, w: 7 * DAY };
@@ -26,7 +26,6 @@ const STEPS = [
   5 * MINUTE, 10 * MINUTE, 30 * MINUTE, HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, DAY, 2 * DAY, 7 * DAY, 14 * DAY,
   30 * DAY, 90 * DAY, 365 * DAY, 3650 * DAY, 36500 * DAY,
 ];
-const DATE = /^(\d{4})-(\d\d?)-(\d\d?)(?:[ T](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,3})\d*)?)?)?\s*(Z|[+-]\d\d:?\d\d)?$/i;
 const MONTHS = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /** The time zone for display: UTC or the browser's local zone. */
@@ -55,6 +54,8 @@ export const formatClock = (ms) => splitTimestamp(ms)[1].slice(0, 8);
 export const formatClockMs = (ms) => splitTimestamp(ms)[1];
 export const minute = (ms) => `${day(ms)} ${formatClock(ms).slice(0, 5)}`.trim();
 export const formatTimestamp = (ms) => splitTimestamp(ms).join(" ").trim().replace(/\.000$/, "");
+/** Add the zone's name to a formatted time. */
+export const withZone = (text) => `${text} ${zone.name}`;
 
 /** Format a number of units since the epoch with all of its digits. Integers beyond 2^53 arrive as strings. */
 export function formatEpoch(value, unit = "ms") {
@@ -80,36 +81,13 @@ export function formatIsoTime(text) {
   return Number(finer) ? splitTimestamp(ms).join(" ") + finer : formatTimestamp(ms);
 }
 
-/**
- * Format a timestamp as an API parameter. The API rejects numbers that look like seconds, so those (early 1970) are
- * sent as ISO dates.
- */
-export const toTimeParam = (ms) => (ms >= 1e9 && ms < 1e10 ? new Date(ms).toISOString() : String(ms));
+/** Format a computed timestamp for the API or the URL. The node rejects some plain numbers, such as 20260108. */
+export const toTimeParam = (ms) => (ms >= 1e12 && ms < 1e13 ? String(ms) : `ms:${BigInt(ms)}`);
 
-/**
- * Parse "now-15m", "2026-01-05 09:30" or milliseconds. Throw an error with a message for the user if the text is
- * invalid.
- */
-export function parseTime(text, now) {
-  const trimmed = text.trim();
-  const ago = /^now(?:\s*-\s*(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|w))?$/i.exec(trimmed);
-  if (ago) return now - (ago[1] ? durationMs(ago[1], ago[2].toLowerCase()) : 0);
-  if (/^-?\d+$/.test(trimmed)) {
-    const ms = Number(trimmed);
-    if (ms >= 1e9 && ms < 1e10) throw new Error(`${trimmed} looks like seconds. In milliseconds it is ${ms * 1000}.`);
-    return ms;
-  }
-  const match = DATE.exec(trimmed);
-  if (match) {
-    const [year, month, day, hour = 0, minute = 0, second = 0] = match.slice(1, 7).map((part) => (part === undefined ? undefined : Number(part)));
-    const ms = Number((match[7] ?? "").padEnd(3, "0")), utcOffset = match[8]?.toUpperCase();
-    const utc = Date.UTC(year, month - 1, day, hour, minute, second, ms), found = new Date(utc);
-    if (found.getUTCMonth() === month - 1 && found.getUTCDate() === day && hour < 24 && minute < 60 && second < 60) {
-      if (utcOffset && utcOffset !== "Z") return utc - (utcOffset[0] === "-" ? -1 : 1) * (Number(utcOffset.slice(1, 3)) * HOUR + Number(utcOffset.slice(-2)) * MINUTE);
-      return utcOffset || !zone.isLocal ? utc : new Date(year, month - 1, day, hour, minute, second, ms).getTime();
-    }
-  }
-  throw new Error(`${trimmed || "An empty value"} is not a valid time. Use 2026-01-05 09:30, now-15m or milliseconds.`);
+/** Return the timestamp of a text that `toTimeParam` has written, or null for any other text. */
+export function tryFromTimeParam(text) {
+  const isComputed = /^([1-9]\d{12}|ms:-?\d+)$/.test(text);
+  return isComputed ? Number(text.replace("ms:", "")) : null;
 }
 
 /** Yield the multiples of a step in [first, end]. Steps of a month or more follow the calendar. */

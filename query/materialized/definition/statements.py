@@ -3,14 +3,14 @@
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import tzinfo
 from itertools import islice, pairwise
 from typing import Final
 
-from store.errors import InvalidQueryError
+from store.errors import InvalidQueryError, InvalidTimeError
 from store.model.events import TimeRange
 from store.model.identifiers import unquote_name
-from store.model.timestamps import parse_timestamp
+from store.model.time_arguments import NS_PER_MS, parse_time_ns
 
 from ...sql.syntax.lexer import tokenize
 
@@ -24,7 +24,6 @@ _CREATE_SYNTAX: Final = (
 _DROP_SYNTAX: Final = "DROP MATERIALIZED VIEW [IF EXISTS] name [CASCADE | RESTRICT]"
 _REFRESH_SYNTAX: Final = "REFRESH MATERIALIZED VIEW name FROM '2026-01-06' TO '2026-01-07'"
 _TIME_TYPES: Final = ("timestamptz", "timestamp", "date")
-_WITHOUT_ZONE: Final = re.compile(r"[\d-]{10}([Tt ][\d:.,]+)?")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,14 +94,10 @@ def parse_view_statement(text: str, *, has_parameters: bool = False) -> ViewStat
 
 def _parse_time_ms(text: str, zone: tzinfo) -> int:
     """Round up, because a bound between two milliseconds compares like the later one."""
-    time_ns = parse_timestamp(text, 1_000_000_000)
-    if time_ns is None:
-        raise InvalidQueryError(f"{text!r} is not a time. Write one such as '2026-01-06' or '2026-01-06T09:30:00Z'.")
-    time_ms = -(-time_ns // 1_000_000)
-    if zone is UTC or not _WITHOUT_ZONE.fullmatch(text):
-        return time_ms
-    local = datetime(1970, 1, 1, tzinfo=zone) + timedelta(seconds=time_ns // 1_000_000_000)
-    return time_ms - (local.utcoffset() or timedelta()) // timedelta(milliseconds=1)
+    try:
+        return -(-parse_time_ns(text, zone=zone) // NS_PER_MS)
+    except InvalidTimeError as error:
+        raise InvalidQueryError(str(error)) from error
 
 
 class _StatementParser:

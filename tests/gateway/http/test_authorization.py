@@ -165,7 +165,10 @@ BODIES = {
     "PATCH /topics/{topic}": {"partitions": 9},
     "POST /mirrors/offsets": {"group": "g"},
 }
-OPEN_TO_ALL = {name for name, route in index_routes().items() if route.permission == OPEN} | {"GET /cluster"}
+OPEN_TO_ALL = {name for name, route in index_routes().items() if route.permission == OPEN} | {
+    "GET /cluster",
+    "GET /time",
+}
 
 # These have other error bodies, and their own tests of authorization.
 OTHER_APIS = {name for name, operation in index_routes().items() if operation.error_type is not None}

@@ -20,7 +20,7 @@ from gateway.http.problems import HttpError
 from store.model.events import ALL_TIME
 from store.model.identifiers import quote_name, split_at_commas, unquote_name
 from store.model.queries import Complete, Condition, Fill, Function, Measure, Order
-from store.model.time_arguments import EPOCH_SECONDS_RANGE
+from store.model.time_arguments import format_time_ms
 
 NOW = 1_700_000_000_000
 
@@ -32,8 +32,7 @@ def test_rfc_3339_is_exact_to_the_millisecond(moment: datetime) -> None:
     expected = delta.days * 86_400_000 + delta.seconds * 1000 + delta.microseconds // 1000
     assert parse_time_ms(moment.isoformat(), "from", NOW) == expected
     assert parse_time_ms(moment.isoformat().replace("+00:00", "Z"), "from", NOW) == expected
-    if expected not in EPOCH_SECONDS_RANGE:
-        assert parse_time_ms(str(expected), "from", NOW) == expected
+    assert parse_time_ms(format_time_ms(expected), "from", NOW) == expected
 
 
 def test_relative_times_count_from_now() -> None:

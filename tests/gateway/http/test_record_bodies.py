@@ -83,7 +83,7 @@ def test_a_value_that_json_cannot_represent_does_not_affect_other_members(body: 
 def test_timestamps_accept_the_same_formats_as_queries() -> None:
     for text in ("2026-01-05 09:30", "2026-01-05T09:30:00", "2026-01-05T10:30:00.000+01:00"):
         assert parse_body(b'{"value": 5, "timestamp": "%b"}' % text.encode(), "application/jsonl")[0].timestamp_ms == T0
-    with pytest.raises(HttpError, match="line 1: timestamp: 'soon' is not a time such as"):
+    with pytest.raises(HttpError, match="line 1: timestamp: 'soon' is not a valid time"):
         parse_body(b'{"value": 5, "timestamp": "soon"}', "application/jsonl")
 
 

@@ -132,19 +132,20 @@ def test_python_counts_buffered_records_and_raises_the_same_errors_in_both_modes
         database.sql("DELETE FROM buffered")
 
 
-def test_a_bound_is_neither_misread_nor_rounded_down(database):
+def test_a_bound_is_neither_misread_nor_rounded(database):
     create(database, "bounds")
     starts = ("20260102", "2027", "2026-01-02+09:00", "2026-01-02 08.30", "2026-01-02_08-15", "1767101012000.0")
     for start, end in (*((start, "now") for start in starts), ("2026-01-02", (BEGIN_MS + 48 * HOUR_MS) * 10**6)):
-        with pytest.raises(InvalidArgumentError, match=r"Write a date|is not a valid time"):
+        with pytest.raises(InvalidArgumentError, match=r"could be a date|is not a valid time|looks like nanoseconds"):
             database.delete("bounds", start, end)
     assert database.delete("bounds", 0, BEGIN_MS + HOUR_MS, dry_run=True).count == 1
     repeated_hour = datetime(2025, 10, 26, 2, tzinfo=ZoneInfo("Europe/Berlin"))
     assert format_deletion_bound("end", repeated_hour) == "2025-10-26T00:00:00+00:00"
     just_after = datetime(2026, 1, 2, microsecond=500, tzinfo=UTC)
     for bound in (just_after, "2026-01-02T00:00:00.000500Z", np.datetime64("2026-01-02T00:00:00.000000001")):
-        assert database.delete("bounds", bound, "2026-01-02T02:00:00.000000Z", dry_run=True).count == 1
-        assert database.delete("bounds", "2026-01-02", bound, dry_run=True).count == 1
+        with pytest.raises(InvalidArgumentError, match=r"whole millisecond.*00:00:00Z.*00:00:00\.001Z"):
+            database.delete("bounds", bound, "2026-01-02T02:00:00.000000Z")
+    assert database.delete("bounds", "2026-01-02T00:00:00.001Z", "2026-01-02T02:00:00.000000Z", dry_run=True).count == 1
 
 
 def test_the_next_steps_are_shown_once_even_if_the_wait_is_interrupted(alone, node, monkeypatch):

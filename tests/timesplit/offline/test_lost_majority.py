@@ -106,7 +106,7 @@ def test_a_cluster_recovers_from_the_loss_of_two_of_three_nodes(tmp_path, monkey
         # Alone, the survivor serves weak queries. It takes part in the cluster again when a quorum appears.
         survivor.spawn()
         poll(lambda: query(survivor, "consistency=eventual") == expected, "the survivor serves its data")
-        sealed = "consistency=bounded:1s&to=1020"
+        sealed = "consistency=bounded:1s&to=ms:1020"
         assert query(survivor, sealed, "alice:secret") == expected[:19]
         assert [query(survivor, sealed, one) for one in ("alice:wrong", "bob:secret")] == [401, 403]
         assert query(survivor) == 503

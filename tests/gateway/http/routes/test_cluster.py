@@ -33,7 +33,7 @@ def test_cluster_events_are_listed_with_their_subjects() -> None:
 
 
 def test_disk_usage_is_reported_in_aligned_windows() -> None:
-    found = get(f"{API}/cluster/disk/times", "from=1500&to=3001&every=1s").json()
+    found = get(f"{API}/cluster/disk/times", "from=ms:1500&to=ms:3001&every=1s").json()
     assert [one["window_start"] for one in found["windows"]] == [1000, 2000, 3000]
     assert found["windows"][0] == {"window_start": 1000, "window_end": 2000, "run": 5, "pack": 0, "log": 1}
 

@@ -56,5 +56,5 @@ def test_a_time_without_a_zone_is_local_and_may_have_a_type():
 def test_a_refresh_without_a_valid_range_shows_the_form():
     with pytest.raises(InvalidQueryError, match="FROM '2026-01-06' TO"):
         parse_view_statement("REFRESH MATERIALIZED VIEW v")
-    with pytest.raises(InvalidQueryError, match="'soon' is not a time"):
+    with pytest.raises(InvalidQueryError, match="'soon' is not a valid time"):
         parse_view_statement("REFRESH MATERIALIZED VIEW v FROM 'soon' TO '2026-01-07'").to_range(UTC)
