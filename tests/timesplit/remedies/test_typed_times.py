@@ -8,7 +8,8 @@ import pytest
 
 import timesplit
 from tests.support.sql_clients import run_command
-from timesplit import InvalidArgumentError, InvalidQueryError, Record
+from timesplit import Record
+from timesplit.errors import InvalidArgumentError, InvalidQueryError
 
 EIGHTH_MS = 1_767_830_400_000  # 2026-01-08T00:00:00Z
 DAY_MS = 86_400_000
