@@ -50,3 +50,5 @@ BACKUP_HOLD_MIN_FORMAT: Final = 12
 """A backup holds back DeleteRecords and compaction."""
 EXACT_AGGREGATES_MIN_FORMAT: Final = 12
 """No node estimates a percentile or a distinct count, and all align weeks alike, so any may finish an aggregate."""
+PARTITIONER_MIN_FORMAT: Final = 12
+"""Inserts follow the setting `partitioner` or a sample of the topic's keys, which any replica can take."""

@@ -28,6 +28,7 @@ from .mirrors import MirrorsApi
 from .partitions import (
     ForwardingApi,
     LeadersApi,
+    PartitionersApi,
     PartitionReadsApi,
     PartitionsApi,
 )
@@ -65,6 +66,8 @@ class NodeApi(Protocol):
     def partitions(self) -> PartitionsApi: ...
     @property
     def partition_reads(self) -> PartitionReadsApi: ...
+    @property
+    def partitioners(self) -> PartitionersApi: ...
     @property
     def rack_reads(self) -> RackReadsApi: ...
     @property

@@ -17,11 +17,13 @@ import msgspec
 from store.records.batches import Producer
 
 from ..api.node import NodeApi
+from ..api.partitions import PartitionerChoice
 from ..api.topics import Topic
 from ..errors import ClosingError, NotLeaderError, ShardStoppedError, TimedOutError, UnknownTopicError
 from ..topics.batch_builder import NewRecord
 from ..topics.batch_validation import check_producible
-from ..topics.configs import get_int_config, is_deduplicating
+from ..topics.configs import PARTITIONER, get_int_config, is_deduplicating
+from ..topics.partitioner import DEFAULT_PARTITIONER, PARTITIONERS
 from ..topics.record_partitioner import RecordPartitioner
 from .inserts import BATCH_BYTES_MAX, InsertResult, Inserts, is_rejection
 
@@ -33,7 +35,8 @@ class InsertProducer(msgspec.Struct, frozen=True):
     """A producer id, and the settings of its topic that decide which batches an insert has.
 
     With `is_by_value`, the value chooses the partition of a record without a key. An insert must fit into one batch of
-    `batch_bytes_max`.
+    `batch_bytes_max`. `partitioner` is the hash of keys. `is_partitioner_ambiguous` means that the topic's records show
+    several hashes.
     """
 
     producer_id: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
@@ -41,6 +44,12 @@ class InsertProducer(msgspec.Struct, frozen=True):
     partition_count: Annotated[int, msgspec.Meta(ge=1)]
     is_by_value: bool
     batch_bytes_max: int
+    partitioner: str = DEFAULT_PARTITIONER
+    is_partitioner_ambiguous: bool = False
+
+    def __post_init__(self) -> None:
+        if self.partitioner not in PARTITIONERS:
+            raise ValueError(f"partitioner must be one of {', '.join(PARTITIONERS)}")
 
 
 class InsertAttempt(NamedTuple):
@@ -80,17 +89,18 @@ class IdempotentInserts:
             await self._node.backups.catch_up()
         topic = self._node.topics.get(name)
         check_producible(topic)
-        return _make_producer(self._node.producer_ids.allocate_producer_id(), topic)
+        choice = await self._node.partitioners.choose(topic, is_fresh=True)
+        return _make_producer(self._node.producer_ids.allocate_producer_id(), topic, choice)
 
     async def find_topic(self, name: str, attempt: InsertAttempt) -> Topic:
         """Return the topic for `insert`. Raises: UnknownTopicError, OutdatedProducerError, NotLeaderError."""
         producer, topic = attempt.producer, self._node.topics.find(name)
-        if topic is not None and _is_current(producer, topic):
+        if topic is not None and self._is_current(producer, topic):
             return topic
         # The client may come from a node whose catalog is ahead of this one's.
         await self._node.backups.catch_up()
         topic = self._node.topics.get(name)
-        if not attempt.is_retry and not _is_current(producer, topic):
+        if not attempt.is_retry and not self._is_current(producer, topic):
             raise OutdatedProducerError(f"Topic {name!r} has changed since its producer was created. Create a new one.")
         if topic.topic_id.hex != producer.topic_id or producer.partition_count > topic.partition_count:
             raise UnknownTopicError(f"Topic {name!r} was deleted during the insert. Another topic now has its name.")
@@ -106,8 +116,15 @@ class IdempotentInserts:
             topic,
             records,
             Producer(producer.producer_id, epoch=attempt.number, base_sequence=0),
-            lambda: partitioner.group_rows(records, original_topic),
+            lambda: partitioner.group_rows(records, original_topic, producer.partitioner),
         )
+
+    def _is_current(self, producer: InsertProducer, topic: Topic) -> bool:
+        """Only the setting outdates a producer's partitioner, because the samples of two nodes can differ."""
+        choice = PartitionerChoice(producer.partitioner, producer.is_partitioner_ambiguous)
+        if PARTITIONER in topic.configs:
+            choice = self._node.partitioners.find(topic) or choice
+        return producer == _make_producer(producer.producer_id, topic, choice)
 
 
 def make_report(result: InsertResult) -> InsertReport:
@@ -131,15 +148,13 @@ def is_transient(error: BaseException) -> bool:
     return isinstance(error, NotLeaderError | TimedOutError | ClosingError | ShardStoppedError)
 
 
-def _make_producer(producer_id: int, topic: Topic) -> InsertProducer:
+def _make_producer(producer_id: int, topic: Topic, choice: PartitionerChoice) -> InsertProducer:
     return InsertProducer(
         producer_id=producer_id,
         topic_id=topic.topic_id.hex,
         partition_count=topic.partition_count,
         is_by_value=is_deduplicating(topic.configs),
         batch_bytes_max=min(BATCH_BYTES_MAX, get_int_config(topic.configs, "max.message.bytes")),
+        partitioner=choice.name,
+        is_partitioner_ambiguous=choice.is_ambiguous,
     )
-
-
-def _is_current(producer: InsertProducer, topic: Topic) -> bool:
-    return producer == _make_producer(producer.producer_id, topic)

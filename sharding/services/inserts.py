@@ -1,6 +1,6 @@
 """Inserts without a Kafka producer: partitions records, builds batches and appends them durably.
 
-A record's key selects its partition as in Kafka's producers (murmur2), and records without a key are distributed
+A record's key selects its partition by the topic's hash (`partitioners`), and records without a key are distributed
 round-robin. The records of one call that go to the same partition keep their order, in as few batches as the topic's
 `max.message.bytes` allows. Partitions are independent: if one rejects its records, the others still store theirs, and
 the result has an outcome per record. Batches for a partition that another node leads are forwarded one at a time.
@@ -69,7 +69,8 @@ from ..topics.batch_builder import (
 from ..topics.batch_validation import validate_produced_batch
 from ..topics.configs import get_int_config, is_deduplicating, may_have_late_events
 from ..topics.materialized_rules import check_not_derived
-from ..topics.record_partitioner import RecordPartitioner
+from ..topics.partitioner import DEFAULT_PARTITIONER
+from ..topics.record_partitioner import RecordPartitioner, needs_partitioner
 from ..topics.schemas_topic import check_client_write
 from ..topics.throttling import compute_delay_ms, delay_response
 from .insert_lateness import Lateness, exclude_from_lateness, hold_watermark, read_upload_times
@@ -254,14 +255,14 @@ class Inserts:
         With `is_upload`, the records cannot make each other late, and the result counts those that are late anyway.
 
         A record that has an error may still have been stored, unless `is_rejection` holds for it.
-        Raises UnknownPartitionError or InvalidTopicError, in which case nothing was stored.
+        Raises UnknownPartitionError, InvalidTopicError or NotLeaderError, in which case nothing was stored.
         """
-        if len(records) != 1 or ack != "quorum":
+        is_lone = len(records) == 1 and ack == "quorum"
+        index = self.try_choose_partition(records[0], topic) if is_lone else None
+        if index is None:
             return await self._insert_any(topic, records, ack, is_upload=is_upload)
         ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        record = records[0]
-        index = self.choose_partition(record, topic)
-        if self.try_append_lone(topic, index, record, partial(_settle, ended), is_upload=is_upload):
+        if self.try_append_lone(topic, index, records[0], partial(_settle, ended), is_upload=is_upload):
             return InsertResult([BatchOutcome(range(1), await ended)])
         return await self._insert_any(topic, records, ack, is_upload=is_upload, group_rows=lambda: {index: [0]})
 
@@ -292,6 +293,11 @@ class Inserts:
         check_not_derived(topic, "write to")
         if is_deduplicating(topic.configs):
             ack = "quorum"  # A duplicate is acknowledged only once its first copy is committed.
+        partitioner = DEFAULT_PARTITIONER
+        if group_rows is None and needs_partitioner(records, topic):
+            # An ambiguous choice is no error, or one record of another producer would stop a running program.
+            partitioner = (await self._node.partitioners.choose(topic)).name
+        find_rows = group_rows or partial(self._partitioner.group_rows, records, topic, partitioner)
         now_ms = self._now_ms()
         bytes_max = BATCH_BYTES_MAX if ack == "quorum" else BUFFERED_BATCH_BYTES_MAX
         bytes_max = min(bytes_max, get_int_config(topic.configs, "max.message.bytes"))
@@ -299,7 +305,7 @@ class Inserts:
         def build() -> tuple[BuiltBatches, Int64Array | None]:
             is_timed = is_upload and may_have_late_events(topic.configs)
             times_ms = read_upload_times(topic.configs, records, now_ms) if is_timed else None
-            rows_by_partition = self._partitioner.group_rows(records, topic) if group_rows is None else group_rows()
+            rows_by_partition = find_rows()
             if producer is None:
                 return build_batches(records, rows_by_partition, now_ms, bytes_max), times_ms
             unsplit = build_batches(records, rows_by_partition, now_ms, sys.maxsize)
@@ -412,9 +418,17 @@ class Inserts:
         except NotLeaderError:
             return None
 
-    def choose_partition(self, record: NewRecord, topic: Topic) -> int:
-        """Return the partition of a record. One without a key may take a turn of the round-robin."""
-        return self._partitioner.choose_partition(record, topic)
+    def try_choose_partition(self, record: NewRecord, topic: Topic) -> int | None:
+        """Return a record's partition, or None if the topic's keys must be sampled first.
+
+        A record without a key may take a turn of the round-robin.
+        """
+        if not needs_partitioner((record,), topic):
+            return self._partitioner.choose_partition(record, topic, DEFAULT_PARTITIONER)
+        choice = self._node.partitioners.find(topic)
+        if choice is None:
+            return None
+        return self._partitioner.choose_partition(record, topic, choice.name)
 
 
 def _list_dropped_rows(parts: Sequence[BatchOutcome]) -> list[int]:

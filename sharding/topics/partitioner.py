@@ -4,7 +4,7 @@
 """
 
 import zlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import numpy as np
@@ -40,8 +40,18 @@ def partition_by_crc32(key: bytes, partition_count: int) -> int:
     return zlib.crc32(key) % partition_count
 
 
-def partition_keys(keys: Iterable[bytes], partition_count: int) -> dict[bytes, int]:
-    """Return the partition of each key. Keys of equal length are hashed together with NumPy."""
+Partitioner = Callable[[bytes, int], int]
+"""Returns the partition of a key, given the number of partitions."""
+PARTITIONERS: Final[Mapping[str, Partitioner]] = {"murmur2": partition_for_key, "crc32": partition_by_crc32}
+DEFAULT_PARTITIONER: Final = "murmur2"
+
+
+def partition_keys(
+    keys: Iterable[bytes], partition_count: int, partitioner: str = DEFAULT_PARTITIONER
+) -> dict[bytes, int]:
+    """Return the partition of each key. With murmur2, keys of equal length are hashed together with NumPy."""
+    if partitioner != "murmur2":
+        return {key: PARTITIONERS[partitioner](key, partition_count) for key in keys}
     by_length: dict[int, list[bytes]] = {}
     for key in keys:
         by_length.setdefault(len(key), []).append(key)

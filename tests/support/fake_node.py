@@ -77,6 +77,7 @@ from sharding.errors import (
     UnknownTopicIdError,
 )
 from sharding.services.partition_reads import PartitionReads
+from sharding.services.partitioners import Partitioners
 from store.model.events import TimeRange
 from store.records.batches import BatchHeader, decode_records, read_header, stamp, time_bounds
 from tests.support.rpcs import make_rpc
@@ -845,6 +846,8 @@ class FakeNode:
         self.configs = FakeConfigs(self)
         self.partitions = FakePartitions(self)
         self.partition_reads = PartitionReads(self, make_rpc(self.node_id), lambda _shard: True)
+        # The fake logs cannot be sampled, so keys are placed as in a cluster of the previous format.
+        self.partitioners = Partitioners(self.partition_reads, may_use=lambda _format: False)
         self.rack_reads = FakeRackReads(self)
         self.streams = FakeStreams(self)
         self.erasures = FakeErasures(self)

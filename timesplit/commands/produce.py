@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, cast
 
 import click
 
-from sharding.topics.partitioner import partition_for_key
+from sharding.topics.partitioner import PARTITIONERS, Partitioner, partition_for_key
 from store.model.events import Record
 from store.records.batches import encode_batch, validate_batch
 
@@ -23,6 +23,7 @@ from ..clients.listener_selection import select_servers
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, get_rows, make_path
 from ..clients.producer import PartitionProducer, group_by_size
+from ..clients.topic_partitioner import TopicPartitioner
 from ..errors import TimesplitError
 from .connection_options import node_options, topic_argument
 from .tables import show_json
@@ -57,7 +58,14 @@ class Line(NamedTuple):
     "--partition",
     "-p",
     type=click.IntRange(0),
-    help="Partition to write to. Default: chosen by key as in Kafka's producers, or round-robin without a key.",
+    help="Partition to write to. Default: chosen by key, or round-robin without a key.",
+)
+@click.option(
+    "--partitioner",
+    "partitioner_name",
+    type=click.Choice(list(PARTITIONERS)),
+    help="Hash that maps a key to its partition: murmur2 as in Kafka's Java producer, or crc32 as in librdkafka."
+    " Default: the topic's setting partitioner, or the hash of its records, or murmur2.",
 )
 @click.option(
     "--null",
@@ -78,6 +86,7 @@ def command(  # noqa: PLR0913 - one parameter per option
     key_separator: str | None,
     headers: tuple[str, ...],
     partition: int | None,
+    partitioner_name: str | None,
     is_null: bool,
     timestamp: str | None,
     address: NodeTarget,
@@ -99,7 +108,8 @@ def command(  # noqa: PLR0913 - one parameter per option
     if sys.stdin.isatty():
         click.echo("Enter one record per line. Press Ctrl-D to finish.", err=True)
     with KafkaCluster(select_servers(nodes, client.credentials), "timesplit-produce") as kafka:
-        sender = LineProducer(kafka, topic, partition_count, min(bytes_max, BATCH_BYTES_MAX))
+        partitioner = TopicPartitioner(client, topic, partitioner_name)
+        sender = LineProducer(kafka, topic, partition_count, min(bytes_max, BATCH_BYTES_MAX), partitioner)
         for lines in read_lines(None if key_separator is None else key_separator.encode(), is_null=is_null):
             now_ms = int(time.time() * 1000) if timestamp_ms is None else timestamp_ms
             sender.send([Record(0, now_ms, line.key, line.value, pairs) for line in lines], partition)
@@ -138,11 +148,19 @@ def _parse_line(text: bytes, separator: bytes | None, *, is_null: bool) -> Line:
 class LineProducer:
     """An idempotent producer for a topic, which waits for each partition's acknowledgement in turn."""
 
-    def __init__(self, kafka: KafkaCluster, topic: str, partition_count: int, batch_bytes_max: int) -> None:
+    def __init__(
+        self,
+        kafka: KafkaCluster,
+        topic: str,
+        partition_count: int,
+        batch_bytes_max: int,
+        partitioner: Partitioner = partition_for_key,
+    ) -> None:
         """Request a producer id. Raises RetriesExhaustedError if that fails."""
         producer = kafka.init_producer()
         self._producers = [PartitionProducer(kafka, (topic, index), producer) for index in range(partition_count)]
         self._batch_bytes_max = batch_bytes_max
+        self._partitioner = partitioner
         self._round_robin = count()
 
     @property
@@ -157,8 +175,13 @@ class LineProducer:
         keyless_partition = next(self._round_robin) % len(self._producers)
         by_partition: dict[int, list[Record]] = {}
         for one in records:
-            by_key = keyless_partition if one.key is None else partition_for_key(one.key, len(self._producers))
-            by_partition.setdefault(by_key if partition is None else partition, []).append(one)
+            if partition is not None:
+                index = partition
+            elif one.key is None:
+                index = keyless_partition
+            else:
+                index = self._partitioner(one.key, len(self._producers))
+            by_partition.setdefault(index, []).append(one)
         for index, partition_records in by_partition.items():
             try:
                 for part in group_by_size([_estimate_size(one) for one in partition_records], self._batch_bytes_max):

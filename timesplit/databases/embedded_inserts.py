@@ -69,10 +69,12 @@ class EmbeddedInserts:
         try:
             if len(records) == 1 and ack == "quorum":
                 topic, record = self._node.topics.get(name), records[0]
-                index = self._inserts.choose_partition(record, topic)
-                if self._inserts.try_append_lone(topic, index, record, settle_lone, is_upload=True):
-                    return
-                records = [replace(record, partition=index)]  # A second choice would skip a turn of the round-robin.
+                index = self._inserts.try_choose_partition(record, topic)
+                if index is not None:
+                    if self._inserts.try_append_lone(topic, index, record, settle_lone, is_upload=True):
+                        return
+                    # A second choice would skip a turn of the round-robin.
+                    records = [replace(record, partition=index)]
         except Exception as error:  # noqa: BLE001 - raised to the caller
             pending.settle(error)
             return

@@ -19,6 +19,7 @@ import msgspec
 
 from sharding.api.mirrors import MirrorRecord
 from sharding.topics.configs import is_deduplicating
+from sharding.topics.partitioner import DEFAULT_PARTITIONER
 from store.records.batches import Producer
 from store.records.raw_batches import RawBatch
 
@@ -55,6 +56,7 @@ class LoadProgress(NamedTuple):
     """An unfinished load. `is_by_content`: its files have changed, so the counts no longer identify rows.
 
     `needs_producer` means that the producer is that of another incarnation. `is_moved` stays true once it is replaced.
+    `partitioner` has placed the keys, so the counts apply only with it.
     """
 
     group: str
@@ -66,6 +68,7 @@ class LoadProgress(NamedTuple):
     is_by_content: bool = False
     is_moved: bool = False
     needs_producer: bool = False
+    partitioner: str = DEFAULT_PARTITIONER
 
     @property
     def record_count(self) -> int:
@@ -88,6 +91,7 @@ class _CommitMetadata(msgspec.Struct):
     versions: str = ""
     incarnation: str = ""
     is_moved: bool = False
+    partitioner: str = DEFAULT_PARTITIONER
 
 
 def make_attempt(topic_id: str, files: Sequence[Path], options: str) -> LoadAttempt:
@@ -145,9 +149,10 @@ class Journal:
             is_by_content=first.is_by_content,
             is_moved=first.is_moved or is_foreign,
             needs_producer=is_foreign,
+            partitioner=first.partitioner,
         )
 
-    def begin(self, attempt: LoadAttempt, earlier: LoadProgress | None) -> LoadProgress:
+    def begin(self, attempt: LoadAttempt, earlier: LoadProgress | None, partitioner: str) -> LoadProgress:
         """Record the start of a new load, or of another attempt at an earlier one. Raises: LoadError."""
         progress = earlier or LoadProgress(
             attempt.group, self._kafka.init_producer(), {}, attempt.options, attempt.sources, attempt.versions
@@ -158,7 +163,7 @@ class Journal:
             index: progress.stored.get(index, PartitionProgress(0, end, end))
             for index, end in self._fetch_end_offsets().items()
         }
-        progress = progress._replace(stored=stored, versions=attempt.versions)
+        progress = progress._replace(stored=stored, versions=attempt.versions, partitioner=partitioner)
         self.save(progress)
         return progress
 
@@ -178,6 +183,7 @@ class Journal:
                 versions=progress.versions,
                 incarnation=self._incarnation,
                 is_moved=progress.is_moved,
+                partitioner=progress.partitioner,
             )
             commits.append(Commit(self._topic, index, offset, msgspec.json.encode(metadata).decode()))
         if code := self._kafka.commit(progress.group, commits):

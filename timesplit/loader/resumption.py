@@ -49,6 +49,13 @@ class Resumption(NamedTuple):
     progress: LoadProgress | None
     stored: AlreadyStored
 
+    @property
+    def partitioner(self) -> str | None:
+        """The partitioner of the records that may be stored. A new choice could differ, and would skip other rows."""
+        if self.progress is None or not (self.progress.record_count or self.progress.is_moved):
+            return None
+        return self.progress.partitioner
+
 
 class EarlierAttempts:
     """The unfinished loads into a topic, compared with the files of this load."""

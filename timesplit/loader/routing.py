@@ -4,7 +4,7 @@ The partition of a record depends only on the record and its position in the fil
 the result, so exactly the records that will be sent are validated.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 from typing import Final, NamedTuple
 
@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from gateway.files.errors import FileError
 from gateway.files.reader import FileRecords
 from gateway.files.records import FileRecordBatch
-from sharding.topics.partitioner import partition_by_crc32, partition_for_key
+from sharding.topics.partitioner import Partitioner
 
 from .errors import LoadError
 
@@ -22,15 +22,10 @@ from .errors import LoadError
 STICKY_RECORDS: Final = 8_192
 KEY_CACHE_SIZE: Final = 1 << 16
 
-Partitioner = Callable[[bytes, int], int]
-"""Returns the partition of a key, given the number of partitions."""
-PARTITIONERS: Final[Mapping[str, Partitioner]] = {"murmur2": partition_for_key, "crc32": partition_by_crc32}
-
 
 class InputFile(NamedTuple):
     name: str
     content: FileRecords
-    partitioner: Partitioner = partition_for_key
 
     def pieces(self) -> Iterator[FileRecordBatch]:
         """Read the records from the start. Raises: LoadError."""
@@ -56,13 +51,15 @@ class RoutedPiece(NamedTuple):
     rows: Mapping[int, Sequence[int]]
 
 
-def route(files: Sequence[InputFile], partition_count: int, stored: AlreadyStored) -> Iterator[RoutedPiece]:
+def route(
+    files: Sequence[InputFile], partition_count: int, stored: AlreadyStored, partitioner: Partitioner
+) -> Iterator[RoutedPiece]:
     """Read the files and yield their unsent records by partition. Raises LoadError if a file cannot be read."""
     to_skip = dict(stored.counts or {})
+    by_key = _KeyPartitions(partitioner, partition_count)
     position = 0
     for file in files:
         file_position = position
-        by_key = _KeyPartitions(file.partitioner, partition_count)
         for records in file.pieces():
             end = position + len(records.values)
             partitions = _assign_partitions(records, position, by_key)
