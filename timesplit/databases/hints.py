@@ -10,12 +10,16 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Final
 
+from gateway.files.options import NOW
 from store.errors import InvalidQueryError
 from store.inspection.fix_commands import topics_command
 from store.runs.predicate_pushdown import NO_SCHEMA
 
+from ..errors import InvalidArgumentError
+
 OVERRIDE: Final = "pass strict=False"
 _TIME_SETTINGS: Final = {"--time": "event.time.path", "--time-format": "event.time.format"}
+_COPY_COMMAND: Final = "timesplit topics copy "
 
 
 def add_hint(error: Exception, hint: str) -> None:
@@ -42,6 +46,37 @@ def suggest_local_tables() -> Generator[None]:
     except InvalidQueryError as error:
         if str(error).startswith("There is no table "):
             add_hint(error, "To query a data frame, pass tables={'NAME': frame}.")
+        raise
+
+
+@contextmanager
+def explain_chosen_time(column: str | None) -> Generator[None]:
+    """Extend the error for a row's time, if `insert` has chosen the column and its caller has not."""
+    try:
+        yield
+    except InvalidArgumentError as error:
+        is_about_time = re.match(r"Invalid row \d+: (The time|timestamp)", str(error)) is not None
+        if column is not None and is_about_time:
+            add_hint(error, f"The event time is taken from {column!r}. For the time of the insert, pass time={NOW!r}.")
+        raise
+
+
+@contextmanager
+def replace_copy_command() -> Generator[None]:
+    """Replace the command that copies a topic, in the error for a materialized view of another time field."""
+    try:
+        yield
+    except InvalidQueryError as error:
+        text, command, arguments = str(error).partition(_COPY_COMMAND)
+        if command and text.startswith("A materialized view cannot group by"):
+            words = shlex.split(arguments)
+            path = words[words.index("--time") + 1]
+            topic, copy = words[-2:] if "--" in words else words[:2]
+            calls = (
+                f"database.create_topic({copy!r}, schema=SCHEMA, configs={{'event.time.path': {path!r}}});"
+                f" database.insert({copy!r}, database.events({topic!r}))"
+            )
+            error.args = (f"{text}{calls}\nFor a large topic on a server, run: {command}{arguments}",)
         raise
 
 

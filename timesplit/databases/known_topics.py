@@ -20,13 +20,22 @@ TOPICS_MAX: Final = 1_000
 
 
 class TopicFields(NamedTuple):
-    """The attributes that can lose digits, by key, and the fields whose whole floats are written as integers."""
+    """The attributes that can lose digits, by key, and the fields whose whole floats are written as integers.
+
+    `sets_time` means that the topic replaces the timestamps of its records.
+    """
 
     lossy: Mapping[str, Field]
     long_paths: Sequence[LongPath]
+    sets_time: bool
 
 
-_NO_FIELDS: Final = TopicFields({}, ())
+_NO_FIELDS: Final = TopicFields({}, (), sets_time=False)
+
+
+def replaces_times(configs: Mapping[str, str]) -> bool:
+    """Return whether a topic with these settings takes its timestamps from a field or from its own clock."""
+    return bool(configs.get("event.time.path")) or configs.get("message.timestamp.type") == "LogAppendTime"
 
 
 class KnownTopics:
@@ -44,7 +53,7 @@ class KnownTopics:
         with suppress(TimesplitError, ShardingError, StoreError):
             topic = self._describe(name)
             lossy = {} if topic.schema is None else select_lossy_fields(topic.schema)
-            fields = TopicFields(lossy, list_long_paths(topic))
+            fields = TopicFields(lossy, list_long_paths(topic), replaces_times(topic.configs))
         if len(self._known) >= TOPICS_MAX:
             self._known.clear()
         self._known[name] = (now_s, fields)

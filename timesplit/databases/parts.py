@@ -50,7 +50,7 @@ def _split_list(rows: Sequence[Record | Row], reader: RecordConverter) -> Iterat
 
 
 def _split_table(table: "pa.Table", reader: RecordConverter) -> Iterator[Part]:
-    found = convert_columns(table, reader.time, reader.key, COLUMN_ROWS_MAX, reader.long_paths)
+    found = convert_columns(table, reader.time, reader.key, COLUMN_ROWS_MAX, reader.long_paths, omitted=reader.omitted)
     for number, columns in enumerate(found):
         first = number * COLUMN_ROWS_MAX
         yield columns or list(reader.read(table.slice(first, COLUMN_ROWS_MAX), first))

@@ -62,7 +62,8 @@ Records = Record | Row | Frame | ArrowSource | Iterable[Record | Row]
 class RecordConverter:
     """Converts the input of one insert call. `time` and `key` give the name or path of a row's time and key.
 
-    `serialize` replaces `to_serializable`. The whole floats at `long_paths` are written as integers.
+    `serialize` replaces `to_serializable`. The whole floats at `long_paths` are written as integers. The
+    columns in `omitted` are left out of the values.
     """
 
     time: str | None
@@ -70,6 +71,7 @@ class RecordConverter:
     now_ms: int
     serialize: Callable[[object], object] | None = None
     long_paths: Sequence[LongPath] = ()
+    omitted: frozenset[str] = frozenset()
 
     def read(self, given: Records, first: int = 0) -> Iterator[NewRecord]:
         """Yield the input as records, in order. `first` is the index of the first record, for error messages.
@@ -140,6 +142,8 @@ class RecordConverter:
             return self._convert_event(row)
         if self.key is not None:
             key = to_key(self.key, _get_field(row, self.key))
+        if self.omitted:
+            row = {name: value for name, value in row.items() if name not in self.omitted}
         return NewRecord(self._encode(row), key, timestamp_ms)
 
     def _encode(self, value: object) -> bytes:

@@ -5,41 +5,32 @@ The checks read whole columns and never single rows, so they cost little next to
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 
 from store.model.time_arguments import EPOCH_SECONDS_RANGE
 
-from .records import EVENT_COLUMNS
-from .tables import to_naive_utc
-
 if TYPE_CHECKING:
     import pyarrow as pa
 
-# For rows that are at most this old, the current time is a plausible event time.
-LIVE_AGE_MS_MAX: Final = 3_600_000
 
-
-def find_time_mistake(table: "pa.Table", time: str | None, now_ms: int) -> str | None:
-    """Return a warning if the table's only timestamp column was probably meant to be the event time."""
+def find_time_mistake(table: "pa.Table", time: str) -> str | None:
+    """Return a warning if `time` names a column of small numbers, although the table has a timestamp column."""
     import pyarrow as pa
 
     names = table.schema.names
     times = [name for name, kind in zip(names, table.schema.types, strict=True) if pa.types.is_timestamp(kind)]
-    if len(times) != 1 or not len(table) or {*names} >= EVENT_COLUMNS:
+    if len(times) != 1 or not len(table) or time not in names:
         return None
-    advice = f"To take it from the table's timestamp column, pass time={times[0]!r}."
-    if time is None:
-        times_ms = to_naive_utc(table[times[0]].drop_null().combine_chunks(), "ms").cast(pa.int64()).to_numpy()
-        if (times_ms < now_ms - LIVE_AGE_MS_MAX).any():
-            return f"The rows were stored with the current time as their event time. {advice}"
-    elif time in names:
-        column = table[time]
-        is_number = pa.types.is_integer(column.type) or pa.types.is_floating(column.type)
-        if is_number and int(column.to_numpy().max()) < EPOCH_SECONDS_RANGE.start:
-            return f"The rows' event time is in January 1970, because numbers in {time!r} mean milliseconds. {advice}"
-    return None
+    column = table[time]
+    is_number = pa.types.is_integer(column.type) or pa.types.is_floating(column.type)
+    if not is_number or int(column.to_numpy().max()) >= EPOCH_SECONDS_RANGE.start:
+        return None
+    return (
+        f"The rows' event time is in January 1970, because numbers in {time!r} mean milliseconds. To take it from the"
+        f" table's timestamp column, pass time={times[0]!r}."
+    )
 
 
 def list_infinity_warnings(table: "pa.Table") -> list[str]:

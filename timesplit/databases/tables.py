@@ -8,7 +8,8 @@ Neither pandas nor polars is imported: tables are recognized by their methods. T
 import sys
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import repeat
+from datetime import UTC, datetime
+from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, Literal, Protocol, cast, runtime_checkable
 
 from gateway.files.nested_fields import EXAMPLE_ROWS, explain_missing, parse_nested_path
@@ -91,6 +92,39 @@ def try_to_table(given: object, time: str | None, key: str | None, *, keeps_unna
             _check_times(time, table)
         return table
     raise AssertionError("The context manager suppressed an exception.")
+
+
+def peek_table(given: object, time: str | None, key: str | None) -> "tuple[object, pa.Table]":
+    """Return an input that `try_to_table` cannot convert with all its rows still unread, and a table like it.
+
+    For a stream, that is the first batch with rows. For a frame, it has text in the columns of mixed types.
+    """
+    import pyarrow as pa
+
+    required = [name for name in (time, key) if name is not None]
+    with _translate_errors(given):
+        if isinstance(given, pa.RecordBatchReader):
+            first = next((batch for batch in given if batch.num_rows), None)
+            head = [] if first is None else [first]
+            sample = pa.Table.from_batches(head, given.schema)
+            given = pa.RecordBatchReader.from_batches(given.schema, chain(head, given))
+        else:
+            frame = reset_index(given, required)
+            arrays = [_convert_series(frame.iloc[:, at]) for at in range(len(frame.columns))]
+            sample = pa.table(arrays, [str(name) for name in frame.columns])
+        sample = convert_pandas_columns(sample, required)
+        _check_names(sample.schema.names, required)
+        return given, sample
+    raise AssertionError("The context manager suppressed an exception.")
+
+
+def _convert_series(series: Any) -> "pa.Array[Any]":  # noqa: ANN401 - a pandas Series
+    import pyarrow as pa
+
+    try:
+        return pa.array(series, from_pandas=True)
+    except pa.ArrowInvalid, pa.ArrowTypeError:
+        return pa.array(series.map(str, na_action="ignore"), pa.string(), from_pandas=True)
 
 
 def iter_table_rows(given: object, time: str | None, key: str | None) -> Iterator[tuple[Row, object]]:
@@ -206,6 +240,8 @@ def _iter_frame_rows(frame: Frame, required: Sequence[str], time: str | None) ->
     while rows := frame.iloc[first : first + BATCH_ROWS].to_dict("records"):
         for row in rows:
             timestamp = None if time is None else row[time] if time in row else FieldPath.parse(time).find(row)
+            if isinstance(timestamp, datetime) and timestamp.tzinfo is None:
+                timestamp = timestamp.replace(tzinfo=UTC)
             yield {str(name): value for name, value in row.items()}, timestamp
         first += BATCH_ROWS
 

@@ -474,21 +474,32 @@ def test_a_buffered_insert_reports_the_rejected_records(database: timesplit.Data
 
 
 @pytest.mark.filterwarnings("error::timesplit.errors.DataWarning")
-def test_a_probably_wrong_event_time_is_reported_once_and_never_raises(database, caplog):
-    def warns(topic, rows, **options):
+def test_an_event_time_of_small_numbers_is_reported_and_never_raises(database, caplog):
+    def warns(topic, time):
         caplog.clear()
-        assert len(database.insert(topic, rows, **options)) == len(rows)
+        assert len(database.insert(topic, frame, time=time)) == len(frame)
         return "time='at'" in caplog.text
 
-    frame = pd.DataFrame({"at": pd.to_datetime([T0, None], unit="ms", utc=True), "year": 2023, "ms": T0})
+    frame = pd.DataFrame({"at": pd.to_datetime([T0, None], unit="ms", utc=True), "n": 5, "ms": T0})
     database.create_topic("untimed", schema=frame)
-    database.create_topic("self-timed", schema=frame, configs={"event.time.path": "at"})
-    assert not warns("self-timed", frame)
-    assert not warns("untimed", frame, time="ms")
-    for plausible in (frame[:0], frame[1:], frame.assign(end=frame["at"]), frame.assign(at=datetime.now(UTC))):
-        assert not warns("untimed", plausible)
-    assert [warns("untimed", frame), warns("untimed", frame)] == [True, False]
-    assert warns("untimed", frame, time="year")
+    database.create_topic("self-timed", schema=frame, configs={"event.time.path": "ms"})
+    assert not warns("self-timed", "n")
+    assert not warns("untimed", "ms")
+    assert warns("untimed", "n")
+
+
+def test_a_frame_has_the_event_time_of_its_only_timestamp_column(database):
+    frame = pd.DataFrame({"at": pd.to_datetime([T0, T0 + 1], unit="ms"), "n": 1})
+    two = frame.assign(end=frame["at"] + timedelta(hours=1))
+    database.create_topic("chosen", schema=frame)
+    database.insert("chosen", frame)
+    with pytest.raises(InvalidArgumentError, match="time='at' or time='end'"):
+        database.insert("chosen", two)
+    assert database.events("chosen")["_ts"].to_pylist() == [T0, T0 + 1]
+
+    database.create_topic("unchosen", schema=frame, configs={"event.time.path": "end"})
+    database.insert("unchosen", two)
+    assert database.events("unchosen")["_ts"].to_pylist() == [T0 + 3_600_000, T0 + 3_600_001]
 
 
 def test_the_infinities_of_a_table_are_counted(database):

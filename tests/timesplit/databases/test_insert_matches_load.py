@@ -194,7 +194,7 @@ def test_a_datetime_index_is_the_event_time_as_it_is_in_a_file(frame):
         assert [(one.timestamp_ms, one.key, json.loads(one.value)) for one in inserted] == loaded
 
 
-def test_other_indexes_and_columns_of_times_are_not_the_event_time():
+def test_other_indexes_and_columns_of_times_are_not_a_time_index():
     two = pd.DataFrame({"n": [1, 2]}, index=pd.MultiIndex.from_arrays([TIMES, TIMES], names=["a", "b"]))
     for frame in (pd.DataFrame({"at": TIMES}), pd.DataFrame({"n": [1]}, index=["a"]), two):
         assert use_time_index(frame)[1] is None

@@ -40,7 +40,7 @@ def insert(database, topic, records):
     """Return the messages of the warnings about digits."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        database.insert(topic, records)
+        database.insert(topic, records, time="now")
     found = [one for one in caught if "digits" in str(one.message)]
     assert all((one.category, one.filename) == (DataWarning, __file__) for one in found)
     return [str(one.message) for one in found]

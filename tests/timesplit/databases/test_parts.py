@@ -77,7 +77,9 @@ def test_a_list_gets_the_same_positions_and_warnings_as_an_iterator(tmp_path):
             warnings.simplefilter("always", DataWarning)
             database.create_topic("t", partitions=3, schema={"v": "double"})
             positions = [
-                database.insert("t", wrap(make_rows(rng, rng.randrange(1, 20))), key=rng.choice([None, "k"]))
+                database.insert(
+                    "t", wrap(make_rows(rng, rng.randrange(1, 20))), time="now", key=rng.choice([None, "k"])
+                )
                 for _ in range(20)
             ]
         messages = [str(warning.message) for warning in issued if warning.category is DataWarning]

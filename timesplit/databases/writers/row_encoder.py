@@ -12,11 +12,12 @@ import orjson
 from sharding.api.topics import Topic
 from sharding.errors import ShardingError
 from sharding.topics.batch_builder import RECORD_OVERHEAD_BYTES, NewRecord, compute_size_bounds, try_build_lone_batch
-from sharding.topics.configs import get_config, get_int_config, is_compacted
+from sharding.topics.configs import get_int_config, is_compacted
 from store.records.batches import HEADER_BYTES
 
 from ...errors import InvalidArgumentError, TimesplitError
 from ...wall_clock import wall_ms
+from ..known_topics import replaces_times
 from ..numpy_values import NUMPY_NUMBERS, are_safe_for_orjson
 from ..records import JSON_OPTIONS, NUMPY_JSON_OPTIONS, Record, RecordConverter, Row, is_missing, to_key
 from ..time_arguments import parse_record_time_ms
@@ -135,5 +136,4 @@ class RowEncoder:
         self._is_compacted = is_compacted(configs)
         self._before_ms_max = get_int_config(configs, "message.timestamp.before.max.ms")
         self._after_ms_max = get_int_config(configs, "message.timestamp.after.max.ms")
-        has_append_time = get_config(configs, "message.timestamp.type") == "LogAppendTime"
-        self._replaces_times = has_append_time or bool(configs.get("event.time.path"))
+        self._replaces_times = replaces_times(configs)
