@@ -71,7 +71,7 @@ def find_window_distinct_error(select: Json) -> UnsupportedQueryError | None:
         return None
     items = get_nodes(select, "select_list")
     targets = get_nodes(distinct, "distinct_on_targets")
-    keys = [_resolve_key(target, items) for target in targets] or items
+    keys = [resolve_key(target, items) for target in targets] or items
     has_event_time = any(get_path(key)[-1:] == ["_ts"] for key in keys)
     if has_event_time or not any(map(_is_window_bound, walk(keys))):
         return None
@@ -87,7 +87,7 @@ def find_window_distinct_error(select: Json) -> UnsupportedQueryError | None:
     )
 
 
-def _resolve_key(key: Json, items: Sequence[Json]) -> Json:
+def resolve_key(key: Json, items: Sequence[Json]) -> Json:
     """Return the selected expression that a position or an alias stands for, or else the key itself."""
     for position, item in enumerate(items, 1):
         is_alias = [*map(fold_name, get_path(key))] == [fold_name(get_text(item, "alias"))]
