@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -24,8 +25,10 @@ from store.model.fields import AttributeType
 
 from ..errors import InvalidArgumentError
 
-# The rule needs all values only of the columns that could be the event time. Of the others, it gets this many.
-SAMPLE_ROWS: Final = 100
+# The rule gets the first values of most columns, and more from all over a column that could be the event time. Each
+# value of the chosen column is checked when its row is converted.
+HEAD_ROWS: Final = 100
+SPREAD_ROWS: Final = 1_000
 _DATE_PREFIX: Final = r"^\s*\d{4}-\d\d-\d\d"
 
 
@@ -62,23 +65,29 @@ def _is_candidate(name: str, cells: "pa.ChunkedArray[Any]") -> bool:
         return True
     if kind is not AttributeType.STRING:
         return False
-    if may_name_time(name):
-        return True
-    texts = _take_sample(cells).cast(pa.large_string())
-    return bool(pc.any(pc.match_substring_regex(texts, _DATE_PREFIX)).as_py())
+    pattern = r"\d" if may_name_time(name) else _DATE_PREFIX
+    texts = _take_head(cells).cast(pa.large_string())
+    return bool(pc.any(pc.match_substring_regex(texts, pattern)).as_py())
 
 
 def _find_kind(kind: pa.DataType) -> AttributeType | None:
     return to_attribute_type(kind.value_type if isinstance(kind, pa.DictionaryType) else kind)
 
 
-def _take_sample(cells: "pa.ChunkedArray[Any]") -> "pa.Array[Any]":
-    """Return the first values that are not null."""
+def _take_head(cells: "pa.ChunkedArray[Any]") -> "pa.Array[Any]":
+    """Return the first values, from the first one that is not null."""
     for chunk in cells.chunks:
         if chunk.null_count < len(chunk):
             first = pc.index(chunk.is_valid(), True).as_py() if chunk.null_count else 0
-            return normalize_cells(chunk.slice(first, SAMPLE_ROWS))
+            return normalize_cells(chunk.slice(first, HEAD_ROWS))
     return pa.nulls(0)
+
+
+def _take_spread(cells: "pa.ChunkedArray[Any]") -> "pa.Array[Any]":
+    """Return values at even distances, because all of the first ones may be at midnight."""
+    values = pa.chunked_array([normalize_cells(chunk) for chunk in cells.chunks]).drop_null()
+    positions = np.linspace(0, len(values) - 1, min(len(values), SPREAD_ROWS), dtype=np.int64)
+    return values.take(positions).combine_chunks()
 
 
 def _infer_columns(table: pa.Table) -> list[FileColumn]:
@@ -88,13 +97,10 @@ def _infer_columns(table: pa.Table) -> list[FileColumn]:
     for name, cells in zip(table.schema.names, table.columns, strict=True):
         if _find_kind(cells.type) is None and not pa.types.is_time(cells.type):
             continue
-        column = TypedColumn(name, "row {}".format, hints)
+        column = TypedColumn(name, lambda _: "one row", hints)
         with translate_arrow_errors(name):
-            pieces = map(normalize_cells, cells.chunks) if _is_candidate(name, cells) else [_take_sample(cells)]
-            first_row = 0
-            for piece in pieces:
-                column.observe(piece, first_row)
-                first_row += len(piece)
+            sample = _take_spread(cells) if _is_candidate(name, cells) else _take_head(cells)
+            column.observe(sample, 0)
         column.finalize({})
         columns.append(column)
     return columns
