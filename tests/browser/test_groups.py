@@ -107,7 +107,7 @@ def test_partial_input_survives_a_refresh_and_an_invalid_time_is_reported(screen
     expect(field).to_have_value("yester")
     expect(field).to_be_focused()
     screen.keyboard.press("Enter")
-    expect(screen.locator("#refusal-aim")).to_contain_text("yester is not a valid time")
+    expect(screen.locator("#refusal-aim")).to_contain_text("'yester' is not a valid time")
 
 
 def test_a_topic_without_groups_shows_a_hint_and_an_unknown_group_is_reported(

@@ -41,7 +41,7 @@ class TopicClient:
         if route in {"events", "aggregate", "latest"}:
             parameters["strict"] = "false"
         # `from` is a Python keyword, so callers write `from_`.
-        query = urlencode({name.rstrip("_"): _to_parameter(value) for name, value in parameters.items()})
+        query = urlencode({name.rstrip("_"): _to_parameter(name, value) for name, value in parameters.items()})
         self._connection.request("GET", f"/api/v1/topics/{self.topic}/{route}?{query}")
         response = self._connection.getresponse()
         body = response.read()
@@ -110,9 +110,11 @@ def matches_as_json(row: dict, event: Event) -> bool:
     )
 
 
-def _to_parameter(value: object) -> object:
+def _to_parameter(name: str, value: object) -> object:
     """Format a computed timestamp so that the API accepts it, whatever its digits are."""
-    return format_time_ms(value) if isinstance(value, int) else value
+    if name.rstrip("_") in {"from", "to", "at", "origin"} and isinstance(value, int):
+        return format_time_ms(value)
+    return value
 
 
 def _bytes(value: object) -> bytes | None:
