@@ -10,7 +10,7 @@ from typing import Final, Literal, Self
 
 import pyarrow as pa
 
-from .errors import FileError, FileTooLargeError
+from .errors import UNKNOWN_VALUE, FileError, FileTooLargeError
 from .options import ReadOptions
 
 Source = Path | bytes
@@ -27,7 +27,7 @@ BYTE_ORDER_MARKS: Final = (
 )
 HEAD_BYTES: Final = 4096
 PIECE_BYTES: Final = 1 << 20
-_WORD = re.compile(r"[^\s,;\"|]*$")
+_LINE_END: Final = re.compile(rb"[\r\n]")
 
 
 class DecompressingReader:
@@ -90,13 +90,15 @@ class Utf8Reader(DecompressingReader):
         super().__init__(source, options)
         head = super().read(HEAD_BYTES)
         mark, self._encoding = detect_encoding(head, options.encoding)
-        try:
-            "".encode(self._encoding)
-            self._decoder = codecs.getincrementaldecoder(self._encoding)()
-        except LookupError as error:
-            known = "known encodings include utf-8, cp1252, cp1251 and gbk"
-            raise FileError(f"encoding {self._encoding!r} is unknown; {known}") from error
-        self._is_utf8 = codecs.lookup(self._encoding).name == "utf-8"
+        self._decoder = codecs.getincrementaldecoder(self._encoding)()
+        codec = codecs.lookup(self._encoding).name
+        self._is_utf8 = codec == "utf-8"
+        position = find_zero_byte(head)
+        # The name utf-16 leaves the byte order to a mark.
+        if position is not None and codec in {"utf-8", "utf-16"}:
+            example = "utf-16le" if position % 2 else "utf-16be"
+            problem = "the text has zero bytes, as UTF-16 does, but no byte order mark"
+            raise FileError(problem, "line 1", None, [("encoding", example), ("encoding", UNKNOWN_VALUE)])
         self._line = 1
         self._ready = self._transcode(head[len(mark) :])
         self._is_eof = False
@@ -127,31 +129,30 @@ class Utf8Reader(DecompressingReader):
     def _make_error(self, error: UnicodeDecodeError) -> FileError:
         content = bytes(error.object)
         line = self._line + content.count(b"\n", 0, error.start)
-        bad_byte = content[error.start]
-        if not self._is_utf8:
-            return FileError(
-                f"byte 0x{bad_byte:02X} is not valid {self._encoding}", f"line {line}", None, [("encoding", "…")]
-            )
-        before = _WORD.search(content[max(0, error.start - 20) : error.start].decode("utf-8", "ignore"))
-        after = re.match(r"\w*", content[error.start : error.start + 20].decode("cp1252", "replace"))
-        word = (before[0] if before else "") + (after[0] if after else "")
-        hint = f"; in cp1252 the word would be {word!r}" if word.isalpha() else ""
-        return FileError(
-            f"byte 0x{bad_byte:02X} is not valid UTF-8{hint}",
-            f"line {line}",
-            None,
-            [("encoding", "cp1252"), ("encoding", "…")],
-        )
+        problem = f"byte 0x{content[error.start]:02X} is not valid {self._encoding.upper()}"
+        examples = ["cp1252", UNKNOWN_VALUE] if self._is_utf8 else [UNKNOWN_VALUE]
+        return FileError(problem, f"line {line}", None, [("encoding", example) for example in examples])
 
 
 def detect_encoding(head: bytes, requested: str | None) -> tuple[bytes, str]:
-    """Return the byte order mark and the encoding of a text from its first bytes. A mark overrides `requested`."""
+    """Return the byte order mark and the encoding of a text. A mark overrides `requested`. Raises: FileError."""
     for mark, encoding in BYTE_ORDER_MARKS:
         if head.startswith(mark):
             return mark, encoding
-    if requested is None and len(head) > 1:
-        # Latin text in UTF-16 has a zero in every other byte.
-        for first, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
-            if head[first::2].count(0) > len(head) // 4 > head[1 - first :: 2].count(0):
-                return b"", encoding
-    return b"", requested or "utf-8"
+    encoding = requested or "utf-8"
+    try:
+        "".encode(encoding)
+    except LookupError as error:
+        known = "known encodings include utf-8, cp1252, cp1251 and gbk"
+        raise FileError(f"encoding {encoding!r} is unknown; {known}") from error
+    return b"", encoding
+
+
+def find_zero_byte(head: bytes) -> int | None:
+    """Return the position of a zero byte in the first line of a text without a byte order mark, if it has one.
+
+    Latin letters in UTF-16 are valid UTF-8, so decoding alone would not reject them.
+    """
+    mark, _ = detect_encoding(head, None)
+    position = _LINE_END.split(head, maxsplit=1)[0].find(0)
+    return None if mark or position < 0 else position

@@ -6,7 +6,7 @@ The envelope format is `{"records": [{"value": …, "key": …}, …]}`, or one 
 
 import re
 import sys
-from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
+from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
@@ -261,25 +261,25 @@ def parse_records(
 def file_error_to_http(error: FileError) -> HttpError:
     # Over HTTP, the file reader's `encoding` option is the `charset` of the Content-Type.
     remedies = [("charset" if name == "encoding" else name, value) for name, value in error.remedies]
-    suffix = " in Content-Type" if ("encoding", "cp1252") in error.remedies else ""
+    suffix = " in Content-Type" if "charset" in dict(remedies) else ""
     status = 413 if isinstance(error, FileTooLargeError) else 400
     return HttpError(status, FileError(error.cause, remedies=remedies).format_message("{}={}") + suffix)
 
 
 def _as_utf8(body: bytes, options: ReadOptions) -> bytes:
-    """Decompress a JSON body and convert it to UTF-8 without a byte order mark. Raises: HttpError, FileError."""
+    """Decompress a JSON body and convert it to UTF-8 without a byte order mark. Raises: FileError."""
     if is_compressed(body):
         from ..files.decompression import DecompressingReader
 
         with DecompressingReader(body, options) as unpacked:
             body = unpacked.read()
-    encoding = "utf-16" if body.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else options.encoding
-    if encoding is None:
+    # In UTF-16 and UTF-32, the first character of JSON has a zero byte, with or without a mark.
+    if options.encoding is None and 0 not in body[:4]:
         return body.removeprefix(BOM_UTF8)
-    try:
-        return body.decode(encoding).encode()
-    except (LookupError, UnicodeDecodeError) as error:
-        raise HttpError(400, f"charset: {error}") from error
+    from ..files.decompression import Utf8Reader
+
+    with Utf8Reader(body, options) as text:
+        return text.read()
 
 
 def _try_parse_envelopes(body: bytes, *, is_lines: bool, is_strict: bool = False) -> Sequence[NewRecord] | None:

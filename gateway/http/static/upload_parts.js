@@ -27,15 +27,11 @@ export async function openFile(file, codePage = "") {
   return { blob, name, codePage: found };
 }
 
+/** Return the encoding that a byte order mark states. The node's preview asks for any other than UTF-8. */
 function detectCodePage(head) {
   if (startsWith(head, 0xff, 0xfe)) return "utf-16le";
   if (startsWith(head, 0xfe, 0xff)) return "utf-16be";
-  try {
-    new TextDecoder("utf-8", { fatal: true }).decode(head, { stream: true });
-    return "utf-8";
-  } catch {
-    return "windows-1252";
-  }
+  return "utf-8";
 }
 
 const query = (params) => new URLSearchParams(Object.entries(params).filter(([, value]) => value !== "" && value !== null && value !== undefined));

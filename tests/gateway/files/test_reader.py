@@ -71,7 +71,6 @@ def with_semicolons(text: str) -> str:
         CLEAN.encode(),
         CLEAN.encode("utf-8-sig"),
         CLEAN.encode("utf-16"),
-        CLEAN.encode("utf-16-le"),
         changed(("\n", "\r\n")),
         changed(("\n", "\r")),
         changed((",", "\t")),
@@ -180,7 +179,7 @@ def test_any_column_can_disambiguate_the_decimal_separator() -> None:
         (
             CLEAN.encode("cp1252"),
             ReadOptions(),
-            "line 3: byte 0xE9 is not valid UTF-8; in cp1252 the word would be 'café'; specify encoding=",
+            "line 3: byte 0xE9 is not valid UTF-8; specify encoding=cp1252",
         ),
         (CLEAN.encode(), ReadOptions(encoding="klingon"), "encoding 'klingon' is unknown"),
         (

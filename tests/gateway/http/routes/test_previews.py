@@ -55,6 +55,14 @@ def test_long_numbers_are_proposed_as_marked_strings(content: bytes, names: list
     assert preview(content, time="now", text_numbers="true").json() == found | {"schema": plain}
 
 
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16le", "utf-16be"])
+@pytest.mark.parametrize("part", ["false", "true"])
+def test_the_encoding_of_a_text_without_a_byte_order_mark_is_an_open_decision(encoding: str, part: str) -> None:
+    content = "time,Größe\n2026-01-05,3\n".encode(encoding)
+    (question,) = preview(content, name="sizes.csv", part=part).json()["questions"]
+    assert question["answers"] == [{"option": "encoding", "value": encoding}]
+
+
 def write_parquet(table: pa.Table) -> bytes:
     content = io.BytesIO()
     pq.write_table(table, content)
