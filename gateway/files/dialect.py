@@ -11,14 +11,13 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from .errors import FileError
+from .table_headers import ANNOTATIONS, check_title_rows
 from .time_names import find_part, may_name_time
 
 SEPARATORS: Final = ",;\t|"
 LINES_MAX: Final = 500
 _LINE = re.compile(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+")
 _SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\s*')
-# The rows above the header in the annotated CSV of InfluxDB 2.
-_ANNOTATIONS: Final = frozenset(("#group", "#datatype", "#default"))
 # A column name may be a year, but a timestamp or a fraction must be a value.
 _VALUE = re.compile(r"[+-]?\d+[.,]\d+|\d{4}-\d\d-\d\d.*|\d{10,}")
 # The header that R's write.table writes by default.
@@ -68,6 +67,7 @@ def detect_dialect(sample: str) -> CsvDialect:
         return CsvDialect(separator_found, names, len(names), line_count, "".join(lines[:line_count]))
     at = find_header_row([row for _, row in rows])
     line_count, header = rows[at]
+    check_title_rows([row for _, row in rows[:at]], header, f"line {line_count}")
     width = max(len(header), _find_common_width([row for _, row in rows[at:]]))
     names = [name.strip() for name in header] + [""] * (width - len(header))
     if any(_VALUE.fullmatch(name) for name in names):
@@ -154,7 +154,7 @@ def find_header_row(rows: Sequence[Sequence[str]]) -> int:
     # Use the most common width, so that a note at the end of one row does not widen the table.
     width = Counter(used).most_common(1)[0][0]
     for at, row in enumerate(rows):
-        if row and row[0] in _ANNOTATIONS:
+        if row and row[0] in ANNOTATIONS:
             continue
         if used[at] >= width > 0 and all(cell.strip() for cell in row[1 : used[at]]):
             return at

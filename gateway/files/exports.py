@@ -12,6 +12,11 @@ _COMPLETE: Final = frozenset(("_ts", "_partition", "_offset", "_value"))
 _EXPORTED: Final = SYSTEM_COLUMNS | {"_value"}
 
 
+def may_be_export(names: Collection[str]) -> bool:
+    """Return whether an export could have these columns. That of an attribute never starts with an underscore."""
+    return _COMPLETE.issubset(names) or not any(name.startswith("_") for name in names if name not in _EXPORTED)
+
+
 def is_export(names: Collection[str], first_values: Callable[[], Iterable[object]]) -> bool:
     """Return whether a table with these columns was written by `timesplit events --output`.
 
@@ -19,10 +24,9 @@ def is_export(names: Collection[str], first_values: Callable[[], Iterable[object
     """
     if _COMPLETE.issubset(names):
         return True
-    others = [name for name in names if name not in _EXPORTED]
-    # The column of an attribute never starts with an underscore.
-    if any(name.startswith("_") for name in others):
+    if not may_be_export(names):
         return False
+    others = [name for name in names if name not in _EXPORTED]
     if "_value" not in names:
         return "_ts" in names
     values = [value for value in first_values() if value is not None]

@@ -8,8 +8,10 @@ normalized to NFC, and empty cells are null. Parquet and Arrow have typed cells.
 # pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false, reportCallIssue=false
 # pyright: reportArgumentType=false, reportAttributeAccessIssue=false
 
+import csv
 import io
 import re
+import sys
 import tempfile
 import unicodedata
 import zipfile
@@ -17,6 +19,7 @@ from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import date, datetime, time
 from functools import cache
+from itertools import takewhile
 from typing import IO, Final, Literal, Protocol, cast
 
 import pyarrow as pa
@@ -29,12 +32,13 @@ from store.extras import describe_extra
 from .arrow_cells import normalize_cells, translate_arrow_errors
 from .arrow_paths import select_nested
 from .decompression import PIECE_BYTES, DecompressingReader, Source, Utf8Reader
-from .dialect import detect_dialect, find_header_row, validate_names
+from .dialect import LINES_MAX, detect_dialect, find_header_row, validate_names
 from .errors import SKIPPED_ROWS_MAX, BadRow, BadRowsError, FileError, FileTooLargeError
-from .exports import SYSTEM_COLUMNS
+from .exports import SYSTEM_COLUMNS, may_be_export
 from .nested_fields import has_column, parse_nested_path
 from .options import ReadOptions, fold_name
 from .pandas_columns import INDEX, count_unnamed_levels, find_unnamed_indexes, is_row_number, periods_as_text
+from .table_headers import HeaderScreen, check_title_rows, find_repeated_headers, mark_repeated_headers, repeats_header
 
 SAMPLE_BYTES: Final = 1 << 18
 # A CSV row must fit into one block.
@@ -73,7 +77,10 @@ class TableReader(Protocol):
 
 
 class CsvTable:
-    """A CSV file whose separator is a comma, tab, semicolon or bar. Other lines may precede the header."""
+    """A CSV file whose separator is a comma, tab, semicolon or bar. Other lines may precede the header.
+
+    Rows that repeat the header are left out, and the header of another table is an error.
+    """
 
     is_typed = False
     spare = frozenset[str]()
@@ -86,6 +93,9 @@ class CsvTable:
         self._skips_malformed = skips_malformed
         # The texts of the rows that `batches` leaves out, each with its field count.
         self._left_out: dict[str, int] = {}
+        # The texts of the rows that repeat the header, which are left out too.
+        self._repeated_headers: set[str] = set()
+        self._are_headers_checked = False
         self._row_count = 0
         self._source = source
         self._options = options
@@ -103,6 +113,7 @@ class CsvTable:
         self._head_bytes = len(dialect.head.encode())
         self._head_lines = dialect.line_count
         self._named_count = dialect.named_count
+        self._header = dialect.names
         self.names = validate_names(dialect.names, f"line {dialect.line_count}")
         self.header_names = self.names[: dialect.named_count]
         self.decimal = "." if dialect.separator == "," else None
@@ -111,6 +122,9 @@ class CsvTable:
         invalid_rows: list[str] = []
 
         def on_invalid_row(row: pyarrow.csv.InvalidRow) -> Literal["skip", "error"]:
+            if repeats_header(self._header, self._split_row(row.text)):
+                self._repeated_headers.add(_normalize_newlines(row.text))
+                return "skip"
             if (self._skips_malformed or not row.text.strip()) and len(self._left_out) < SKIPPED_ROWS_MAX:
                 self._left_out[_normalize_newlines(row.text)] = row.actual_columns
                 return "skip"
@@ -134,14 +148,12 @@ class CsvTable:
                     ),
                 ) as reader:
                     first_row = 0
-                    for block in reader:
-                        for first in range(0, block.num_rows, BATCH_ROWS):
-                            batch = clean_batch(block.slice(first, BATCH_ROWS))
-                            if not self._skips_malformed:
-                                for bad in self._find_shifted(batch, first_row + first):
-                                    raise BadRowsError(bad.problem, self.locate_row(bad.row))
-                            yield batch
-                        first_row += block.num_rows
+                    for batch in self._clean_blocks(reader):
+                        if not self._skips_malformed:
+                            for bad in self._find_shifted(batch, first_row):
+                                raise BadRowsError(bad.problem, self.locate_row(bad.row))
+                        yield batch
+                        first_row += batch.num_rows
                     self._row_count = first_row
             except pa.ArrowInvalid as error:
                 if "Empty CSV file" in str(error):
@@ -149,6 +161,10 @@ class CsvTable:
                 raise self._make_error(invalid_rows, error) from error
             if rows.quote_count % 2 and (line := self._find_open_quote_line()) is not None:
                 raise FileError("a quote that opens here is never closed", f"line {line}")
+        # The rows of a table with more or fewer columns are malformed, so they are in no batch.
+        if not self._are_headers_checked and any(text.strip() for text in self._left_out):
+            self._check_headers()
+        self._are_headers_checked = True
 
     def locate_row(self, row: int) -> str:
         lines = (line for line, text, _ in self._logical_rows() if text not in self._left_out)
@@ -176,6 +192,34 @@ class CsvTable:
         if row != self._row_count:
             raise FileError("the bad rows cannot be identified, because the quotes are irregular")
 
+    def _clean_blocks(self, blocks: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        """Yield clean batches without repeated headers. Raise FileError before a batch with another table's header."""
+        screen = HeaderScreen(self.names)
+        for block in blocks:
+            for first in range(0, block.num_rows, BATCH_ROWS):
+                written = block.slice(first, BATCH_ROWS)
+                batch = clean_batch(written)
+                if not self._are_headers_checked and screen.may_have_header(batch):
+                    self._check_headers()
+                    self._are_headers_checked = True
+                if self._repeated_headers:
+                    batch = batch.filter(pc.invert(mark_repeated_headers(self._header, written)))
+                if batch.num_rows:
+                    yield batch
+
+    def _check_headers(self, last_line: int = sys.maxsize) -> None:
+        """Find the rows that repeat the header. Raise FileError if another table begins before `last_line`."""
+        quoted_rows = takewhile(lambda row: row[0] <= last_line, self._quoted_rows())
+        rows = ((line, self._split_row(content.decode())) for line, content, _ in quoted_rows)
+        if lines := set(find_repeated_headers(self._header, rows, "line")):
+            self._repeated_headers |= {
+                _normalize_newlines(content.decode()) for line, content, _ in self._quoted_rows() if line in lines
+            }
+
+    def _split_row(self, text: str) -> list[str]:
+        """Return the cells of a row, or of as much of it as the csv module accepts."""
+        return next(csv.reader([text[: csv.field_size_limit()]], delimiter=self.separator), [])
+
     def _find_shifted(self, batch: pa.RecordBatch, first_row: int) -> list[BadRow]:
         unnamed = batch.columns[self._named_count :]
         rows = {row for column in unnamed for row in pc.indices_nonzero(column.is_valid()).to_pylist()}
@@ -190,6 +234,9 @@ class CsvTable:
             return FileError(str(error))
         text = _normalize_newlines(invalid_rows[0])
         line = next((line for line, found, _ in self._logical_rows() if found == text), None)
+        if line is not None:
+            # The row may be the title or the header of another table, which skipping it would not help with.
+            self._check_headers(last_line=line + LINES_MAX)
         (fields,) = re.findall(r"got (\d+)", str(error))[:1] or ["?"]
         shown = text if len(text) <= 60 else text[:60] + "…"
         return BadRowsError(
@@ -218,9 +265,10 @@ class CsvTable:
                 yield line + 1, rest
 
     def _logical_rows(self) -> Iterator[tuple[int, str, bytes]]:
-        """Yield (first line number, text, bytes) for each row that `batches` yields or leaves out."""
+        """Yield (first line number, text, bytes) for each row that is neither empty nor a repeated header."""
         for first, content, _ in self._quoted_rows():
-            if text := _normalize_newlines(content.decode()):
+            text = _normalize_newlines(content.decode())
+            if text and text not in self._repeated_headers:
                 yield first, text, content
 
     def _quoted_rows(self) -> Iterator[tuple[int, bytes, bool]]:
@@ -285,10 +333,13 @@ class SheetTable:
         at = find_header_row(rows[:SHEET_SAMPLE_ROWS]) if rows else 0
         if not rows:
             raise FileError("the sheet is empty")
-        self._first_row = at + 1
+        check_title_rows(rows[:at], rows[at], f"row {at + 1}")
+        numbered = list(enumerate(rows[at + 1 :], at + 2))
+        repeated = set(find_repeated_headers(rows[at], numbered, "row"))
+        self._row_numbers = [number for number, _ in numbered if number not in repeated]
         used = [column for column in range(len(rows[at])) if any(row[column] for row in rows[at:])]
         self.names = validate_names([rows[at][column].strip() for column in used], f"row {at + 1}")
-        self._rows = [[row[column] for column in used] for row in rows[at + 1 :]]
+        self._rows = [[rows[number - 1][column] for column in used] for number in self._row_numbers]
 
     def batches(self) -> Iterator[pa.RecordBatch]:
         for first in range(0, len(self._rows), BATCH_ROWS):
@@ -296,7 +347,7 @@ class SheetTable:
             yield clean_batch(pa.record_batch([pa.array(column, pa.string()) for column in columns], list(self.names)))
 
     def locate_row(self, row: int) -> str:
-        return f"row {self._first_row + row + 1}"
+        return f"row {self._row_numbers[row]}" if row < len(self._row_numbers) else "the last row"
 
     def _choose_sheet(self, sheets: dict[str, list[list[str]]], requested: str | None) -> list[list[str]]:
         if requested is not None:
@@ -473,8 +524,9 @@ def open_seekable(source: Source, options: ReadOptions) -> Generator[IO[bytes]]:
 
 def clean_batch(batch: pa.RecordBatch) -> pa.RecordBatch:
     """Trim and normalize the strings of a batch, and turn empty ones into null. System columns are unchanged."""
+    unchanged = SYSTEM_COLUMNS | {"_value"} if may_be_export(batch.schema.names) else SYSTEM_COLUMNS
     columns = [
-        column if name in SYSTEM_COLUMNS or name == "_value" else _clean_strings(column)
+        column if name in unchanged else _clean_strings(column)
         for name, column in zip(batch.schema.names, batch.columns, strict=True)
     ]
     return pa.record_batch(columns, batch.schema.names)
