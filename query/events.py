@@ -21,6 +21,7 @@ from sharding.api.streams import (
 )
 from sharding.services.stream_access import open_stream
 from sharding.streams.stream import list_named_columns
+from store.inspection.time_inspector import omit_mistimed
 from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import RECORD_COLUMNS, AggregateQuery, Complete, EventsQuery, Fill, Function, Order
 
@@ -118,7 +119,7 @@ class CheckedStream:
         finally:
             snapshot.release()
         if warnings and not _depends_on_event_time(query, read.span):
-            warnings = [warning.to_advice() if warning.problem == "event_time" else warning for warning in warnings]
+            warnings = omit_mistimed(warnings)
         return replace(meta, warnings=warnings) if warnings else meta
 
 

@@ -83,6 +83,8 @@ def read_event_times(configs: Mapping[str, str], records: Sequence[NewRecord]) -
 def read_upload_times(configs: Mapping[str, str], records: Sequence[NewRecord], now_ms: int) -> Int64Array:
     """Return the event times, and the current time if only some records have one, since the others may get that."""
     times_ms = read_event_times(configs, records)
+    if configs.get("event.time.path"):  # The other records borrow the times of these.
+        return times_ms
     is_mixed = times_ms is not UNKNOWN_TIMES and 0 < len(times_ms) < len(records)
     return np.append(times_ms, now_ms) if is_mixed else times_ms
 

@@ -1,22 +1,16 @@
 """The rules for topics that take event time from a field of the record (`event.time.path`). Pure.
 
-A time is *usable* if it is not negative and within the topic's timestamp bounds. A record without one gets the first of
-these that exists:
+A time is *usable* if it is not negative and within the topic's timestamp bounds. A record without one is *untimed*. It
+borrows the highest timestamp before it in its partition, because any later time would move the watermark past a backlog
+of old events (docs/decisions/0192).
 
-1. The previous usable time in its batch.
-2. The last usable time in its partition, if that arrived within `idle.ms`.
-3. The first usable time in its batch.
-4. In a leader's first batch, the partition's highest committed timestamp. It then serves as the last usable time.
-5. Its producer's timestamp, if that is usable, and otherwise the leader's clock.
-
-A neighbour's time comes first, because the clock would move the watermark past a backlog of old events.
-
-A tombstone then rises to the highest timestamp before it in its partition, so that it sorts after every value that it
-deletes. Only the leader applies these rules, before it appends the batch, so replicas and replays never do.
+A tombstone borrows that time too, so that it sorts after every value that it deletes. Only the leader applies these
+rules, before it appends the batch, so replicas and replays never do.
 """
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 
@@ -30,6 +24,9 @@ from store.records.batches import TimeBounds
 
 from ..topics.configs import AUTO_TIME_FORMAT, get_config, get_int_config, reads_lines
 
+NO_TIME_MS: Final = 0
+"""The timestamp of an untimed record in an empty partition of a topic without a watermark."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventTimeRule:
@@ -39,7 +36,6 @@ class EventTimeRule:
     time_format: TimeFormat | None
     is_rejecting_missing: bool
     keeps_produced: bool
-    idle_ms: int
     before_max_ms: int
     after_max_ms: int
     reads_lines: bool = False
@@ -55,7 +51,6 @@ class EventTimeRule:
             time_format=None if time_format == AUTO_TIME_FORMAT else TimeFormat(time_format),
             is_rejecting_missing=get_config(configs, "event.time.missing") == "reject",
             keeps_produced=get_config(configs, "event.time.keep.produced").lower() == "true",
-            idle_ms=get_int_config(configs, "idle.ms"),
             before_max_ms=get_int_config(configs, "message.timestamp.before.max.ms"),
             after_max_ms=get_int_config(configs, "message.timestamp.after.max.ms"),
             reads_lines=reads_lines(configs),
@@ -73,21 +68,17 @@ def find_usable(times_ms: Int64Array, bounds: TimeBounds) -> BoolArray:
     return (times_ms >= bounds.least_ms) & (times_ms <= bounds.greatest_ms)
 
 
-def fill_unusable(
-    times_ms: Int64Array, is_usable: BoolArray, previous_ms: int | None, own_times_ms: Int64Array
-) -> Int64Array:
-    """Replace each unusable time by its fallback.
+def borrow_times(times_ms: Int64Array, is_usable: BoolArray, highest_ms: int, fence_ms: int) -> Int64Array:
+    """Replace each unusable time by the highest one before it. `highest_ms` is that of the earlier batches.
 
-    `previous_ms` is the partition's last usable time, if it is recent, and `own_times_ms` are the last resort.
+    It is negative in an empty partition, whose first records then get a time that cannot move the watermark: the lowest
+    one of their batch, or else the watermark itself, which is `fence_ms`.
     """
-    if previous_ms is None:
-        if not is_usable.any():
-            return own_times_ms
-        previous_ms = int(times_ms[is_usable.argmax()])
-    sources = np.maximum.accumulate(np.where(is_usable, np.arange(len(times_ms)), -1))
-    return np.where(sources < 0, previous_ms, times_ms[sources])
-
-
-def raise_tombstones(times_ms: Int64Array, is_tombstone: BoolArray, highest_ms: int) -> Int64Array:
-    """Raise the tombstones of a batch to the highest time before them. `highest_ms` is that of the earlier batches."""
-    return np.where(is_tombstone, np.maximum(np.maximum.accumulate(times_ms), highest_ms), times_ms)
+    is_empty = highest_ms < 0
+    if is_empty and is_usable.any():
+        highest_ms = int(times_ms[is_usable].min())
+    elif is_empty:
+        highest_ms = max(fence_ms, NO_TIME_MS)
+    known_ms = np.where(is_usable, times_ms, highest_ms)
+    borrowed_ms = np.maximum(np.maximum.accumulate(known_ms), highest_ms)
+    return np.where(is_usable, times_ms, borrowed_ms)

@@ -35,6 +35,7 @@ from ..api.partitions import (
     FetchResult,
     OffsetAndTimestamp,
     ProducerDescription,
+    Retiming,
     Takeover,
     TxnMembership,
 )
@@ -396,12 +397,31 @@ class Partition:
             recent.add(digests, copies, header, base_offset, now_ms)
             if copies and self._deduplicator is not None:
                 self._deduplicator.count_dropped(split.topic_id, batch.header.record_count - header.record_count)
-        if batch.retiming is not None and split.next_offset != base_offset:
-            batch.retiming.on_admitted()
+        self._record_append(batch.retiming, content, header, least_ms, base_offset, now_ms, client_id)
+
+    def _record_append(  # noqa: PLR0913, PLR0917 - the batch as it was stored, and its origin
+        self,
+        retiming: Retiming | None,
+        content: memoryview,
+        header: BatchHeader,
+        least_ms: int,
+        base_offset: int,
+        now_ms: int,
+        client_id: str | None,
+    ) -> None:
+        """Update the leader's knowledge of the partition's progress after an append, which may have been a retry."""
+        split = self._chain.splits[-1]
+        is_new = split.next_offset != base_offset
+        if retiming is not None and is_new:
+            retiming.on_admitted()
         if not header.record_count:
             return  # Copies do not end a partition's idleness, in which it would hold back the watermark.
+        if retiming is not None and not retiming.has_usable_time:
+            split.senders.add(base_offset, client_id)
+            split.record_untimed(base_offset, split.next_offset)
+            return
         split.record_sender(base_offset, client_id, header.max_timestamp_ms, now_ms)
-        if self._delays is not None and split.next_offset != base_offset:
+        if self._delays is not None and is_new:
             self._delays.add(content, header, least_ms, split, now_ms, client_id)
 
     def _stamp_times(

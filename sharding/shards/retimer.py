@@ -2,10 +2,10 @@
 
 `Retimer.check_records` replaces `admission.check_records` for such a topic and returns the rewritten batch, so the log,
 the indexes and consumers see only one timestamp per record. `event_time_rules` has the rules for unusable times.
-On a topic with `deduplicate.ms`, a record that gets a borrowed time is marked (`store.records.borrowed_times`).
+A record without a usable time is marked (`store.records.borrowed_times`), so that queries can count it.
 """
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -14,12 +14,15 @@ import numpy as np
 from store import errors as store_errors
 from store import kernel
 from store.decoding.event_times import EventTimes
+from store.decoding.record_parts import EncodedRecords
 from store.decoding.schema_cache import SchemaCache, SchemaId, sort_schema_ids
+from store.decoding.untimed import find_marked
 from store.encoding.compression import Compression
 from store.model.blocks import BoolArray, Int64Array
 from store.records.batches import (
     HEADER_BYTES,
     INFLATED_BYTES_MAX,
+    TRANSACTIONAL,
     BatchHeader,
     RecordPositions,
     TimeBounds,
@@ -27,18 +30,18 @@ from store.records.batches import (
     locate_records,
     read_header,
 )
-from store.records.borrowed_times import mark_borrowed
+from store.records.borrowed_times import replace_marks
 from store.records.retiming import retime_batch, shift_batch
 
 from ..api.partitions import CheckedBatch
 from ..errors import InvalidRecordError, MessageTooLargeError, WriterSchemaPendingError
 from .admission import BRIEF_INFLATED_BYTES_MAX, KEYLESS_MESSAGE, TopicPolicy, check_header, raise_if_final
-from .event_time_rules import EventTimeRule, fill_unusable, find_usable, raise_tombstones
+from .event_time_rules import EventTimeRule, borrow_times, find_usable
 from .write_split import WriteSplit
 
 # `max.message.bytes` applies to a batch as it was sent. The stored batch may exceed it by this much, which is enough
-# for the longest timestamps and `timesplit.produced` in `admission.RECORDS_MAX` records. With `timesplit.borrowed` too,
-# it is enough for half as many.
+# for the longest timestamps and `timesplit.produced` in `admission.RECORDS_MAX` records. It is also enough for
+# `timesplit.borrowed` in as many, and for both headers in half as many.
 GROWTH_BYTES_MAX: Final = 8 << 20
 # A batch within these limits is rewritten on the event loop, in about a millisecond.
 BRIEF_RECORDS_MAX: Final = 2_000
@@ -52,8 +55,6 @@ AWAITED_SCHEMAS_MAX: Final = 16
 # How long, and for how many producers, a rejected first batch holds back its successors.
 HOLD_MS: Final = 120_000
 HELD_PRODUCERS_MAX: Final = 10_000
-
-_NO_ROWS: Final = np.empty(0, np.int64)
 
 
 class WriterSchemas(Protocol):
@@ -80,8 +81,9 @@ class BatchRetiming:
     retimer: "Retimer"
     partition: int
     leader_epoch: int
+    is_transactional: bool
     greatest_ms: int = 0
-    last_usable_ms: int | None = None
+    has_usable_time: bool = True
     unusable_count: int = 0
     pending_schemas: Collection[SchemaId] = ()
 
@@ -102,18 +104,18 @@ class BatchRetiming:
     def on_admitted(self) -> None:
         self.on_received()
         self.retimer.unusable_count += self.unusable_count
-        self.retimer.admitted_epochs[self.partition] = self.leader_epoch
-        if self.last_usable_ms is not None:
-            self.retimer.last_usable[self.partition] = self.last_usable_ms, self.retimer.now_ms()
+        if not self.is_transactional:
+            earlier_ms = self.retimer.find_admitted_ms(self.partition, self.leader_epoch)
+            self.retimer.admitted[self.partition] = self.leader_epoch, max(earlier_ms, self.greatest_ms)
 
 
 class Retimer:
     """Rewrites the batches of one topic under one set of settings.
 
     `check_records` may run in any thread. Only the event loop changes the state, which is not replicated:
-    `unusable_count` counts the stored records without a usable time, `last_usable` has each partition's last usable
-    time and when it arrived, and `admitted_epochs` has the leader epoch of each partition's last batch. `highest_ms`
-    has the highest timestamp of the batches that a partition has received, which may not be committed yet.
+    `unusable_count` counts the stored records without a usable time. `highest_ms` has the highest timestamp of the
+    batches that a partition has received, which may never be committed. `admitted` has each partition's last leader
+    epoch here, and the highest timestamp that it has admitted in that epoch outside transactions.
     """
 
     def __init__(
@@ -127,8 +129,7 @@ class Retimer:
         self.rule = rule
         self.schemas = schemas
         self.unusable_count = 0
-        self.last_usable: dict[int, tuple[int, int]] = {}
-        self.admitted_epochs: dict[int, int] = {}
+        self.admitted: dict[int, tuple[int, int]] = {}
         self.highest_ms: dict[int, int] = {}
         self._skipped_schemas = skipped_schemas
         self._reader = rule.make_reader(schemas.registered)
@@ -139,9 +140,12 @@ class Retimer:
     def inherit(self, previous: "Retimer") -> None:
         """Continue with the state of the topic's retimer from before a change of its settings."""
         self.unusable_count, self.held_batches = previous.unusable_count, previous.held_batches
-        self.highest_ms = previous.highest_ms
-        if (previous.rule.path, previous.rule.time_format) == (self.rule.path, self.rule.time_format):
-            self.last_usable, self.admitted_epochs = previous.last_usable, previous.admitted_epochs
+        self.highest_ms, self.admitted = previous.highest_ms, previous.admitted
+
+    def find_admitted_ms(self, partition: int, leader_epoch: int) -> int:
+        """Return the highest timestamp in `admitted`, or -1. A later leader may have dropped an earlier epoch's."""
+        admitted_epoch, admitted_ms = self.admitted.get(partition, (-1, -1))
+        return admitted_ms if admitted_epoch == leader_epoch else -1
 
     def check_records(  # noqa: PLR0913 - the options are keywords
         self,
@@ -163,8 +167,9 @@ class Retimer:
         inflated_bytes_max = _find_brief_limit(header, is_timed=is_timed) if is_brief else policy.inflated_bytes_max
         if inflated_bytes_max is None:
             return None
-        retiming, rejection, now_ms = BatchRetiming(self, split.partition, leader_epoch), None, self.now_ms()
-        bounds = self.rule.compute_bounds(now_ms)
+        is_transactional = bool(header.attributes & TRANSACTIONAL)
+        retiming = BatchRetiming(self, split.partition, leader_epoch, is_transactional)
+        bounds = self.rule.compute_bounds(self.now_ms())
         try:
             # Devices often send one record per batch, for which the general code has a high fixed cost.
             if self._may_shift and (
@@ -173,7 +178,7 @@ class Retimer:
                 only_ms = self._reader.read_one(value)
                 if bounds.least_ms <= only_ms <= bounds.greatest_ms:
                     batch = memoryview(shift_batch(batch, header, only_ms))
-                    retiming.greatest_ms = retiming.last_usable_ms = only_ms
+                    retiming.greatest_ms = only_ms
                     return CheckedBatch(batch, read_header(batch), TimeBounds(only_ms, only_ms), None, retiming)
                 del value  # It holds the decompressed records.
             records = locate_records(batch, header, inflated_bytes_max, is_brief=is_brief)
@@ -189,27 +194,29 @@ class Retimer:
             raise_if_final(error, is_brief=is_brief)
             return None
 
-        times_ms, borrowed_rows = found.times_ms, _NO_ROWS
+        times_ms = found.times_ms
         times = _find_bounds(times_ms)
-        if bounds.least_ms <= times.least_ms and times.greatest_ms <= bounds.greatest_ms:
-            retiming.last_usable_ms = int(times_ms[-1])
-        else:
+        rejection = None
+        marks: dict[int, bool] = {}
+        # A record that was copied from another topic may have a mark that no longer applies.
+        was_marked = find_marked(EncodedRecords((), None, [records.header_spans()]))
+        if was_marked is not None:
+            marks = dict.fromkeys(np.flatnonzero(was_marked).tolist(), False)
+        if times.least_ms < bounds.least_ms or times.greatest_ms > bounds.greatest_ms:
             is_usable = find_usable(times_ms, bounds)
-            rejection = self._note_unusable(retiming, found, is_usable, records)
-            own_ms = np.where(find_usable(records.timestamps, bounds), records.timestamps, now_ms)
-            times_ms = fill_unusable(times_ms, is_usable, self._find_previous(policy, split, retiming, now_ms), own_ms)
-            # Unlike `greatest_ms`, `split_greatest_ms` includes the open transactions of an earlier leader.
-            highest_ms = max(split.greatest_ms, split.split_greatest_ms, self.highest_ms.get(split.partition, 0))
-            is_tombstone = ~is_usable & (records.value_starts < 0)
-            times_ms = raise_tombstones(times_ms, is_tombstone, min(highest_ms, bounds.greatest_ms))
+            has_value = records.value_starts >= 0
+            rejection = self._note_unusable(retiming, found, is_usable, has_value)
+            times_ms = self._borrow_times(policy, split, retiming, times_ms, is_usable, has_value)
             times = _find_bounds(times_ms)
-            if policy.deduplicate_ms:
-                borrowed_rows = np.flatnonzero(~is_usable & (times_ms != records.timestamps))
+            # A tombstone needs a mark only so that its digest does not depend on the borrowed time.
+            needs_mark = ~is_usable if policy.deduplicate_ms else ~is_usable & has_value
+            marks |= dict.fromkeys(np.flatnonzero(needs_mark).tolist(), True)
         retiming.greatest_ms = times.greatest_ms
-        if is_brief and (retiming.pending_schemas or len(borrowed_rows) > BRIEF_BORROWED_MAX):
+        if is_brief and (retiming.pending_schemas or len(marks) > BRIEF_BORROWED_MAX):
             return None
-        if rejection is None and times_ms.tobytes() != records.timestamps.tobytes():
-            batch = self._rewrite(policy, header, records, times_ms, times.greatest_ms, borrowed_rows=borrowed_rows)
+        is_changed = bool(marks) or times_ms.tobytes() != records.timestamps.tobytes()
+        if rejection is None and is_changed:
+            batch = self._rewrite(policy, header, records, times_ms, times.greatest_ms, marks=marks)
             header = read_header(batch)
         return CheckedBatch(batch, header, times, rejection, retiming)
 
@@ -238,13 +245,12 @@ class Retimer:
         retiming.check_schemas()
 
     def _note_unusable(
-        self, retiming: BatchRetiming, found: EventTimes, is_usable: BoolArray, records: RecordPositions
+        self, retiming: BatchRetiming, found: EventTimes, is_usable: BoolArray, has_value: BoolArray
     ) -> InvalidRecordError | None:
         """Complete `retiming` for a batch with unusable times, and return the error if the topic rejects it."""
-        if len(usable_ms := found.times_ms[is_usable]):
-            retiming.last_usable_ms = int(usable_ms[-1])
+        retiming.has_usable_time = bool(is_usable.any())
         # A tombstone normally has no time.
-        rows = np.flatnonzero(~is_usable & (records.value_starts >= 0))
+        rows = np.flatnonzero(~is_usable & has_value)
         retiming.unusable_count = len(rows)
         if not len(rows):
             return None
@@ -261,21 +267,32 @@ class Retimer:
             rows.tolist(),
         )
 
-    def _find_previous(
-        self, policy: TopicPolicy, split: WriteSplit, retiming: BatchRetiming, now_ms: int
-    ) -> int | None:
-        """Return the partition's last usable time, if it arrived recently, or the substitute of a new leader."""
-        found = self.last_usable.get(split.partition)
-        is_first = self.admitted_epochs.get(split.partition) != retiming.leader_epoch
-        if found is not None and now_ms - found[1] < self.rule.idle_ms:
-            previous_ms = found[0]
-        elif is_first and retiming.last_usable_ms is None and split.greatest_ms >= 0:
-            # The previous leader's state is lost, but the highest committed timestamp cannot move the watermark either.
-            previous_ms = retiming.last_usable_ms = split.greatest_ms
-        else:
-            return None
-        # A borrowed time must not be the reason to reject a record.
-        return max(previous_ms, split.admitted_fence_ms + 1) if policy.is_rejecting_late else previous_ms
+    def _borrow_times(
+        self,
+        policy: TopicPolicy,
+        split: WriteSplit,
+        retiming: BatchRetiming,
+        times_ms: Int64Array,
+        is_usable: BoolArray,
+        has_value: BoolArray,
+    ) -> Int64Array:
+        """Return a batch's timestamps, with a borrowed one in place of each unusable time."""
+        fence_ms = split.admitted_fence_ms
+        settled_ms = max(split.greatest_ms, self.find_admitted_ms(split.partition, retiming.leader_epoch))
+        # Unlike `greatest_ms`, `split_greatest_ms` includes the open transactions of an earlier leader.
+        received_ms = max(settled_ms, split.split_greatest_ms, self.highest_ms.get(split.partition, -1))
+        received_ms = min(received_ms, self.rule.compute_bounds(self.now_ms()).greatest_ms)
+
+        # A tombstone must follow every value that may yet be committed. Any other record must not keep the time of an
+        # aborted transaction alive, unless it shares the fate of a transaction itself.
+        borrowed_ms = borrow_times(times_ms, is_usable, received_ms, fence_ms)
+        if not retiming.is_transactional and settled_ms != received_ms:
+            borrowed_ms = np.where(has_value, borrow_times(times_ms, is_usable, settled_ms, fence_ms), borrowed_ms)
+
+        # A borrowed time must not be the reason to reject a batch.
+        if policy.is_rejecting_late:
+            borrowed_ms = np.where(is_usable, borrowed_ms, np.maximum(borrowed_ms, fence_ms + 1))
+        return borrowed_ms
 
     def _rewrite(
         self,
@@ -285,16 +302,16 @@ class Retimer:
         times_ms: Int64Array,
         greatest_ms: int,
         *,
-        borrowed_rows: Int64Array,
+        marks: Mapping[int, bool],
     ) -> memoryview:
-        """Rewrite a batch and mark its `borrowed_rows`. Raises MessageTooLargeError if it would grow too much."""
+        """Rewrite a batch, and set or remove its `marks`. Raises MessageTooLargeError if it would grow too much."""
         stored_bytes_max = policy.batch_bytes_max + GROWTH_BYTES_MAX
         inflated_bytes_max = stored_bytes_max - HEADER_BYTES
         if header.codec is not Compression.NONE:
             inflated_bytes_max = min(len(records.payload) + GROWTH_BYTES_MAX, INFLATED_BYTES_MAX)
         try:
-            if len(borrowed_rows):
-                records = mark_borrowed(header, records, borrowed_rows, times_ms, self.now_ms())
+            if marks:
+                records = replace_marks(header, records, marks, times_ms, self.now_ms())
             batch = retime_batch(
                 header,
                 records,

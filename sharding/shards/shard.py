@@ -84,7 +84,7 @@ from .observers import AppendObserver, C, RoleObserver, ShardObservers
 from .remote_packs import NoRemotePacks, RemotePacks
 from .shard_state import Chain, Section, ShardState
 from .tail_cache import TailCache
-from .write_split import NOTHING_SENT, WriteSplit
+from .write_split import NO_OFFSETS, NOTHING_SENT, WriteSplit
 
 # Smaller payloads are copied: into their log entry, because a view would keep the entire request frame alive, and into
 # a shared buffer for a fetch, because each view costs a write vector.
@@ -783,6 +783,9 @@ class Shard:
             self.is_leader = True
             for split in self.state.splits():
                 split.last_append_ms, split.newest_sent = 0, NOTHING_SENT
+        for split in self.state.splits():
+            # Another leader may put other records at the offsets that were not committed.
+            split.untimed_offsets = NO_OFFSETS
         self._rebuild_admission()
         self._observers.notify_role(change)
         self.state.changed.update(self.state.chains.values())

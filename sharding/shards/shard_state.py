@@ -484,6 +484,7 @@ class ShardState:
             )
             split.last_append_ms, split.newest_sent = previous.last_append_ms, previous.newest_sent
             split.aborts, split.senders = previous.aborts, previous.senders
+            split.untimed_offsets = previous.untimed_offsets
             split.inherit_log_start(previous)
             split.inherit_ticks(previous)
             split.inherit_epochs(previous)

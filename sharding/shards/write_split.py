@@ -35,6 +35,7 @@ Clients may have seen later terms of the lost nodes than the survivor has, and t
 RECOVERY_EPOCH_STEP = SKIPPED_TERMS // 2
 """A step of this many leader epochs shows such a skip, also from an epoch that only the lost nodes had reached."""
 NOTHING_SENT: tuple[int, str | None] = (TIMESTAMP_MS_MIN, None)
+NO_OFFSETS = range(0)
 
 
 class LoggedBatch(Protocol):
@@ -184,6 +185,7 @@ class WriteSplit:
         "tick_width",
         "ticks",
         "topic_id",
+        "untimed_offsets",
     )  # fmt: skip
 
     def __init__(self, topic_id: bytes, partition: int, number: int, inherited: SplitState) -> None:
@@ -230,6 +232,8 @@ class WriteSplit:
         self.aborts: AbortStreak | None = None
         # Leader only: the highest timestamp received in this term, and the id of the client that sent it.
         self.newest_sent = NOTHING_SENT
+        # The last unbroken series of batches without a usable time. It only holds back ticks, so checkpoints omit it.
+        self.untimed_offsets = NO_OFFSETS
         # Leader only. All splits of a partition share this object.
         self.senders = RecentSenders()
 
@@ -340,6 +344,19 @@ class WriteSplit:
         self.senders.add(offset, client_id)
         if greatest_ms > self.newest_sent[0]:
             self.newest_sent = greatest_ms, client_id
+
+    def record_untimed(self, first_offset: int, end_offset: int) -> None:
+        """Note a batch without a usable time. It does not end idleness, or heartbeats could hold the watermark."""
+        if self.untimed_offsets.stop == first_offset:
+            first_offset = self.untimed_offsets.start
+        self.untimed_offsets = range(first_offset, end_offset)
+
+    @property
+    def untimed_count(self) -> int:
+        """The number of the last committed offsets that are known to be in batches without a usable time."""
+        if self.committed_offset - 1 not in self.untimed_offsets:
+            return 0
+        return self.committed_offset - self.untimed_offsets.start
 
     def find_sender(self, offset: int) -> str | None:
         """Return the id of the Kafka client that produced the record at `offset`, if it is known."""

@@ -25,8 +25,10 @@ from raft.observers import Observers
 from store.decoding.attributes import AttributeDecoder
 from store.decoding.decode_failures import FAILURES_MAX, DecodeFailure, find_decode_failures
 from store.decoding.outlines import WRITERS_MAX, Writer
+from store.decoding.record_parts import EncodedRecords
 from store.decoding.registry_framing import MISSING_SCHEMAS_MAX
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
+from store.decoding.untimed import find_untimed
 from store.errors import BatchError, InflatedTooLargeError, LongCheckError
 from store.index.tick_emission import Ledger, Totals
 from store.index.time_index import IndexSnapshot, TimeIndex
@@ -248,7 +250,10 @@ class LivePartition:
         if self._keys is not None and len(self._keys) > DICTIONARY_SIZE_MAX:
             self._keys = make_table()
         keys = {} if self._keys is None else {KEY: encode_spans(self._keys, [located.key_spans()])}
-        events = DecodedEvents(located.timestamps, located.offsets, keys, 0, unreadable_count, end_offset)
+        untimed = find_untimed(EncodedRecords([located.value_spans()], None, [located.header_spans()]))
+        events = DecodedEvents(
+            located.timestamps, located.offsets, keys, 0, unreadable_count, end_offset, is_faulty=untimed
+        )
         if self._decoder is None:
             return events
         try:
@@ -298,7 +303,7 @@ class LivePartition:
             events.end_offset,
             unread=unread,
             faults=count_faults(decoder.schema, columns, is_faulty),
-            is_faulty=is_faulty,
+            is_faulty={**is_faulty, **events.is_faulty},
             lacking_schemas=frozenset(decoder.missing_schemas),
             writers=[*decoder.writers],
         )

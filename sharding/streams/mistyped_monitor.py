@@ -8,22 +8,26 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from raft.errors import RaftError
+from store.decoding.untimed import UNTIMED
 from store.errors import DamagedRunError, StoreError
 from store.index.time_index import IndexSnapshot
 from store.inspection.evolution_warnings import EvolutionWarning
 from store.inspection.range_findings import Example, MistypedValues, RangeFindings, Suspicions
-from store.inspection.range_warnings import QueriedRange, list_suspicions, merge_warnings
+from store.inspection.range_warnings import QueriedRange, explain_examples, list_suspicions, merge_warnings
+from store.inspection.samples import Sample, SampledRecord
+from store.inspection.time_inspector import TimeInspector
 from store.inspection.topic_warnings import TopicWarning
 from store.inspection.value_counts import list_sources
 from store.limits.nonblocking import WouldWaitError, before_long_work, without_waiting
 from store.model.events import ALL_TIME, TimeRange
+from store.model.schema import Schema
 from store.model.sources import Source
 from store.query.mistyped_counter import MistypedCache, MistypedCounter, select_suspects, unwrap_source
 from store.query.planner import ScanPlan
 from store.runs.reader import RunFile
 
 from ..errors import ShardingError
-from .local_topics import LocalTopic
+from .local_topics import LocalTopic, StreamTopic
 from .query_snapshots import QuerySnapshots
 from .range_prober import RangeProber
 
@@ -43,6 +47,7 @@ class MistypedMonitor:
 
     def __init__(self, snapshots: QuerySnapshots, monotonic: Callable[[], float], now_ms: Callable[[], int]) -> None:
         self._snapshots = snapshots
+        self._now_ms = now_ms
         self._cache = MistypedCache(CACHE_BYTES_MAX)
         self._prober = RangeProber(snapshots.topics, self._cache, monotonic, now_ms)
 
@@ -70,7 +75,7 @@ class MistypedMonitor:
     async def add_older(self, sampled: Sequence[TopicWarning], local: LocalTopic) -> list[TopicWarning]:
         """Add the faults of a whole topic that are all older than the sample, as far as they are cheap to count."""
         found: list[TopicWarning] = []
-        if local.topic.schema is not None:
+        if local.topic.schema is not None or local.topic.event_time is not None:
             with suppress(*READ_ERRORS), local.history.pin():
                 plan = (await self._snapshots.take_local(local, ALL_TIME)).reading
                 plan = replace(plan, sources=await self._run(local, partial(_select_cheap, plan.sources)))
@@ -101,25 +106,40 @@ class MistypedMonitor:
     async def _count(
         self, local: LocalTopic, plan: ScanPlan, span: TimeRange, used: Collection[str]
     ) -> list[MistypedValues]:
-        schema = plan.schema
-        suspects = select_suspects(plan.sources) if used else ()
-        if schema is None or not suspects:
+        topic, schema = local.topic, plan.schema
+        names = used if topic.event_time is None else [*used, UNTIMED]
+        suspects = select_suspects(plan.sources) if names else ()
+        if not suspects:
             return []
         registered = self._snapshots.topics.schemas.registered
 
         def count() -> MistypedCounter:
-            return MistypedCounter(local.topic.topic_id, schema, used, span, registered, self._cache).count(suspects)
+            return MistypedCounter(local.topic.topic_id, schema, names, span, registered, self._cache).count(suspects)
 
         counter = await self._run(local, count)
+        settings = topic.event_time, () if schema is None else tuple(schema.attributes)
         found: list[MistypedValues] = []
         for key, tally in counter.tallies.items():
             if tally.count:
                 example: Example | None = None
+                diagnose = partial(self._diagnose, topic, schema, key)
                 # Retention may have removed the records, which does not change the count.
                 with suppress(*READ_ERRORS):
-                    example = await self._run(local, partial(counter.explain, local.topic.name, key))
+                    example = await self._run(local, partial(counter.explain, key, diagnose, settings))
                 found.append(MistypedValues(key, tally.count, is_complete=True, example=example))
         return found
+
+    def _diagnose(
+        self, topic: StreamTopic, schema: Schema | None, key: str, records: Sequence[SampledRecord]
+    ) -> Example:
+        sample = Sample(records, self._snapshots.topics.schemas.registered, reads_lines=topic.reads_lines)
+        if key != UNTIMED:
+            assert schema is not None, "Only attributes have other faults."
+            return explain_examples(topic.name, schema, key, sample)
+        rule = topic.event_time
+        assert rule is not None, "Only a topic with a rule counts untimed records."
+        inspector = TimeInspector(sample, rule.path, rule.time_format, rule.compute_bounds(self._now_ms()))
+        return inspector.explain_untimed(topic.name)
 
     async def _run(self, local: LocalTopic, work: Callable[[], T]) -> T:
         try:

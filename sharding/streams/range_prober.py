@@ -29,10 +29,11 @@ from store.inspection.time_inspector import TimeInspector
 from store.inspection.value_counts import NO_FAULTS, Faults
 from store.inspection.verdicts import CHANGED_PRODUCER_RECORDS_MIN
 from store.limits.nonblocking import before_long_work
+from store.model.blocks import BoolArray
 from store.model.events import ALL_TIME, TimeRange
 from store.model.schema import Schema
 from store.packs.time_scan import PackSource
-from store.query.mistyped_counter import EXAMPLE_BYTES, MistypedCache, unwrap_source
+from store.query.mistyped_counter import EXAMPLE_BYTES, MistypedCache, counts_untimed, unwrap_source
 from store.query.planner import ScanPlan, covers, intersect
 from store.query.range_samples import RangeSampler, Segment, get_file, is_stored_in, spread
 from store.runs.reader import RunFile
@@ -164,14 +165,14 @@ class RangeProber:
             return None
         now_ms = self._now_ms()
 
-        def examine(subject: _Subject, sample: Sample) -> list[SampledFault]:
+        def examine(subject: _Subject, sample: Sample, is_counted: BoolArray | None) -> list[SampledFault]:
             name = local.topic.name
             if subject.column is not None:
                 assert plan.schema is not None, "The column is an attribute."
                 return find_spellings(name, plan.schema, subject.column, sample, is_lacking=subject.is_lacking)
             assert rule is not None, "Only a topic with a rule has this subject."
             bounds = rule.compute_bounds(now_ms)
-            return TimeInspector(sample, rule.path, rule.time_format, bounds).list_faults(name)
+            return TimeInspector(sample, rule.path, rule.time_format, bounds, is_counted).list_faults(name)
 
         return RangeSearch(
             plan=plan,
@@ -200,7 +201,7 @@ class RangeSearch:
     state: _TopicState
     cache: MistypedCache
     sampler: RangeSampler
-    examine: Callable[[_Subject, Sample], list[SampledFault]]
+    examine: Callable[[_Subject, Sample, BoolArray | None], list[SampledFault]]
 
     def find_faults(self) -> list[SampledFault]:
         sealed, live = self._list_segments()
@@ -306,7 +307,7 @@ class RangeSearch:
             probed = segment._replace(filters=()) if isinstance(segment.source, StoredRun) else segment
             count = _share_records(2 * len(segments) * len(self.subjects))
             sample = self.sampler.take(probed, ALL_TIME, subject.column, count).sample
-            faults = self.examine(subject, sample) if len(sample) else []
+            faults = self.examine(subject, sample, None) if len(sample) else []
             probes.sealed[segment.key] = frozenset(fault.detail for fault in faults)
             found_count += sum(fault.found_count for fault in faults)
         return found_count
@@ -332,7 +333,7 @@ class RangeSearch:
     def _probe_new(self, subject: _Subject, probe: _LiveProbe, segment: Segment, count: int) -> _LiveProbe:
         sample, _, end_offset = self.sampler.take(segment, ALL_TIME, subject.column, count)
         end_offset = max(end_offset, probe.end_offset)
-        faults = self.examine(subject, sample) if len(sample) else []
+        faults = self.examine(subject, sample, None) if len(sample) else []
         if not faults:
             return probe._replace(end_offset=end_offset)
         first_offset = probe.suspect_offsets[0] if probe.details else probe.end_offset
@@ -349,13 +350,18 @@ class RangeSearch:
 
         faults: list[SampledFault] = []
         for segment in segments:
-            count_faults = partial(self._count_faults, subject, segment, _share_records(len(segments)))
-            faults += self._cache_result(subject, segment, count_faults)
+            omits_untimed = subject.column is None and counts_untimed(segment.source)
+            count = _share_records(len(segments))
+            count_faults = partial(self._count_faults, subject, segment, count, omits_untimed=omits_untimed)
+            faults += self._cache_result((subject, omits_untimed), segment, count_faults)
         return [fault for fault in faults if fault.detail not in read_paths]
 
-    def _count_faults(self, subject: _Subject, segment: Segment, count: int) -> list[SampledFault]:
+    def _count_faults(
+        self, subject: _Subject, segment: Segment, count: int, *, omits_untimed: bool
+    ) -> list[SampledFault]:
         sample, weight, _ = self.sampler.take(segment, self.span, subject.column, count)
-        faults = self.examine(subject, sample) if len(sample) else []
+        is_counted = sample.is_untimed if omits_untimed else None
+        faults = self.examine(subject, sample, is_counted) if len(sample) else []
         return [fault._replace(estimated_count=round(fault.found_count * weight)) for fault in faults]
 
     def _cache_result[T](self, subject: Hashable, segment: Segment, compute: Callable[[], list[T]]) -> list[T]:

@@ -139,8 +139,8 @@ class SilenceMonitor:
         return TopicSample(
             at_ms=now_ms,
             wall_offset_ms=self._wall_ms() - now_ms,
-            # A batch that has lost all its records to `deduplicate.ms` does not end a silence.
-            end_offsets=tuple(one.committed_offset - one.empty_offset_count for one in partitions),
+            # A batch that has lost all its records to `deduplicate.ms` does not end a silence, nor does an untimed one.
+            end_offsets=tuple(one.timed_end - one.empty_offset_count for one in partitions),
             reached_ms=reached_ms,
             interrupted_ms=max((ms for ms in interruptions if ms is not None), default=None),
         )

@@ -22,6 +22,7 @@ from oscompat.folders import find_paths
 from raft.interfaces import Role, RoleChange
 from raft.tasks import start_periodic, start_service
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache
+from store.records.borrowed_times import has_only_borrowed
 from store.runs.columns import CACHE_BYTES_MAX, DecodedCache
 from store.runs.manifest import SplitManifest
 from store.runs.record_cache import RecordCache
@@ -536,6 +537,22 @@ class TimeServices:
         stored = self.files.get_open(topic_id).values() if is_placed or not is_home else ()
         self.files.recheck(topic_id, [one.number for one in stored if not is_holder(one)])
 
+    def _record_activity(self, split: WriteSplit, append: Append, now_ms: int) -> None:
+        """Note on a follower what the leader has noted when it admitted a batch."""
+        if self._is_untimed(append):
+            split.record_untimed(append.base_offset, append.end_offset)
+        elif append.header.record_count:
+            split.last_append_ms = now_ms
+
+    def _is_untimed(self, append: Append) -> bool:
+        """Return whether no record of a batch has a usable time. They then have the same borrowed timestamp."""
+        if append.least_ms != append.greatest_ms:
+            return False
+        local = self.topics.by_id.get(append.topic_id)
+        if local is None or local.topic.event_time is None:
+            return False
+        return has_only_borrowed(append.batch, append.header)
+
     def _observe(self, shard: Shard) -> None:
         self._observed.add(shard.shard_id)
 
@@ -547,7 +564,7 @@ class TimeServices:
             # The timekeeper may be on a follower, and detects idle partitions by the appends that it applies.
             for split, append in () if shard.is_leader else zip(splits, appends, strict=True):
                 previous_append_ms = split.last_append_ms
-                split.last_append_ms = now_ms if append.header.record_count else previous_append_ms
+                self._record_activity(split, append, now_ms)
             if shard.is_leader:
                 previous_append_ms = splits[-1].last_append_ms
             self._on_appends(shard, dict.fromkeys(splits), appends)

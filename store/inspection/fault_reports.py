@@ -9,6 +9,7 @@ from ..decoding.documents import find_record_frame
 from ..decoding.faults import Fault, split_key, toggle_envelope
 from ..decoding.lenient_json import strip_prefix, try_parse_object
 from ..decoding.stated_types import NUMBERS
+from ..decoding.untimed import UNTIMED
 from ..model.declarations import Declaration
 from ..model.events import Record
 from ..model.field_paths import FieldPath, RecordPart
@@ -61,6 +62,8 @@ def list_columns(schema: Schema, name: str) -> list[str]:
 
 def find_fault_key(warning: TopicWarning) -> str | None:
     """Return the key of the fault that a warning about attributes counts. Its problem alone is ambiguous."""
+    if UNTIMED in warning.columns:
+        return UNTIMED
     name = warning.attribute or ""
     keys = (one + name for one in Fault if warning.message.startswith(f"{name_subject(name)} {REPORTS[one][1]} in "))
     return next(keys, None)

@@ -7,9 +7,11 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ..decoding.faults import NO_READING_FAULTS, Fault, split_key
+from ..decoding.untimed import UNTIMED
 from ..model.field_paths import RecordPart
 from ..model.fields import AttributeType
 from ..model.schema import Schema
+from ..records.digests import BORROWED_HEADER
 from .attribute_warnings import UNIT_CHANGE_SHARE_MIN
 from .documents import to_printable
 from .evolution_warnings import EvolutionWarning, add_evolution_warnings
@@ -17,7 +19,7 @@ from .fault_reports import REPORTS, advise, diagnose_fault, find_fault_key, list
 from .range_findings import Example, MistypedValues, RangeFindings, SampledFault, Suspicions
 from .samples import Sample
 from .spellings import advise_spelling
-from .time_inspector import advise_time
+from .time_inspector import BORROWED, advise_copy, advise_time
 from .topic_warnings import TopicWarning, format_percent, make_warning
 from .verdicts import CHANGED_PRODUCER_RECORDS_MIN, STRAY_PERCENT_MAX, are_strays
 from .warning_codes import WarningCode
@@ -39,6 +41,11 @@ _SQL_TYPES: Final = {
 _TOO_MANY: Final = (
     f"At least {CHANGED_PRODUCER_RECORDS_MIN} records and over {STRAY_PERCENT_MAX}% of the range are affected, which"
     " suggests that a producer has changed."
+)
+_NO_EXAMPLE: Final = Example(0, -1, -1, "no example was read", None, None)
+_TO_SEE_EXAMPLE: Final = "To see an example from the object store, query a shorter time range."
+_TO_OMIT_UNTIMED: Final = (
+    f"To leave them out, query with SQL, and add the condition _headers->>'{BORROWED_HEADER}' IS NULL."
 )
 
 
@@ -114,9 +121,9 @@ def _is_advice_for_any_range(warning: TopicWarning) -> bool:
 def _warn_of_counted(
     queried: QueriedRange, found: Sequence[MistypedValues], newest: Sequence[TopicWarning]
 ) -> list[TopicWarning]:
-    schema = queried.schema
-    if schema is None or not found:
+    if not found:
         return []
+    schema = queried.schema
     by_key: dict[str, list[MistypedValues]] = {}
     for part in found:
         by_key.setdefault(part.key, []).append(part)
@@ -126,8 +133,11 @@ def _warn_of_counted(
     warnings: list[TopicWarning] = []
     for key, parts in by_key.items():
         example = max((part.example for part in parts if part.example), key=lambda one: one[:3], default=None)
-        other_count = _count_other_faults(schema, key, counts, queried.total)
-        warnings.append(_make_warning(queried, key, counts[key], other_count, example, samples.get(key)))
+        if key == UNTIMED:
+            warnings.append(_make_untimed_warning(queried, counts[key], example))
+        elif schema is not None:
+            other_count = _count_other_faults(schema, key, counts, queried.total)
+            warnings.append(_make_warning(queried, key, counts[key], other_count, example, samples.get(key)))
     return warnings
 
 
@@ -156,8 +166,8 @@ def _make_warning(
     sentences = [f"{name_subject(name)} {state} in {_format_share(count, total, queried.topic)}."]
     command = None
     if example is None:
-        example = Example(0, -1, -1, "no example was read", None, None)
-        sentences.append("To see an example from the object store, query a shorter time range.")
+        example = _NO_EXAMPLE
+        sentences.append(_TO_SEE_EXAMPLE)
     else:
         command = _choose_command(fault, example, count / total, newest)
         sentences.append(_quote(example))
@@ -174,6 +184,36 @@ def _make_warning(
         attribute=name or None,
         columns=list_columns(schema, name),
         count=count + other_count,
+        total=total,
+        partition=example.partition,
+        offset=example.offset,
+        cause=example.cause,
+        command=command,
+        message=" ".join(sentences),
+    )
+
+
+def _make_untimed_warning(queried: QueriedRange, count: int, example: Example | None) -> TopicWarning:
+    total = max(queried.total, count)
+    sentences = [f"The event time is unusable in {_format_share(count, total, queried.topic)}."]
+    sentences.append(_TO_SEE_EXAMPLE if example is None else _quote(example))
+    sentences.append(BORROWED)
+    if not are_strays(count, total):
+        sentences.append(_TOO_MANY)
+    sentences.append(_TO_OMIT_UNTIMED)
+
+    example = example or _NO_EXAMPLE
+    command = example.widening
+    # Another field would not give the other records their times.
+    if count >= UNIT_CHANGE_SHARE_MIN * total and example.replacement:
+        command = example.replacement
+    if command is not None:
+        sentences.append(advise_copy(command, WarningCode.UNUSABLE_EVENT_TIME.text))
+    return make_warning(
+        WarningCode.UNUSABLE_EVENT_TIME,
+        topic=queried.topic,
+        columns=[UNTIMED],
+        count=count,
         total=total,
         partition=example.partition,
         offset=example.offset,

@@ -18,6 +18,7 @@ from ..decoding.registry_framing import Frame
 from ..decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId, SchemaKind
 from ..decoding.selection import WHOLE_TARGETS
 from ..decoding.stated_types import StatedType
+from ..decoding.untimed import UNTIMED, find_untimed
 from ..errors import DamagedValueError, MissingSchemaError, UnreadableSchemaError
 from ..limits.lazy import lazy_property
 from ..model.blocks import BoolArray, Int64Array
@@ -77,6 +78,11 @@ class Sample:
     @property
     def has_value(self) -> BoolArray:
         return self._parts.read_values().starts >= 0
+
+    @property
+    def is_untimed(self) -> BoolArray:
+        """A mask of the records that the leader has marked because they had no usable time."""
+        return find_untimed(self._parts).get(UNTIMED, np.zeros(len(self), np.bool_))
 
     @lazy_property
     def _parts(self) -> EncodedRecords | ParsedRecords:

@@ -5,6 +5,7 @@ from typing import Final
 
 import numpy as np
 
+from ..decoding.untimed import UNTIMED
 from ..model.blocks import BoolArray, Int64Array
 from ..model.field_paths import FieldPath
 from ..model.fields import AttributeType, Field, TimeUnit
@@ -18,6 +19,7 @@ from .range_findings import Example, SampledFault
 from .samples import Sample
 from .time_survey import TimeSurvey
 from .topic_warnings import TopicWarning, format_share, make_warning
+from .verdicts import are_strays
 from .warning_codes import WarningCode
 
 UNUSABLE_SHARE_MAX: Final = 0.01
@@ -27,19 +29,29 @@ INFERRED_RECORDS_MAX: Final = 200
 IN_ORDER_SHARE: Final = 0.999
 LATENESS_STEPS_MS: Final = (2_000, 5_000, 10_000, 30_000, 60_000, 120_000, 300_000, 600_000, 1_800_000)
 HOUR_MS: Final = 3_600_000
-_BORROWED: Final = "Such records get the time of a neighbouring record, or keep their own timestamp."
+BORROWED: Final = "Such a record has the highest timestamp before it in its partition."
 
 
 class TimeInspector:
-    """Reads the times at a path in a sample. Times outside `bounds` are unusable."""
+    """Reads the times at a path in a sample. Times outside `bounds` are unusable.
 
-    def __init__(self, sample: Sample, path: FieldPath, time_format: TimeFormat | None, bounds: TimeBounds) -> None:
+    It ignores the records in the mask `is_counted`, whose faults the caller knows already.
+    """
+
+    def __init__(
+        self,
+        sample: Sample,
+        path: FieldPath,
+        time_format: TimeFormat | None,
+        bounds: TimeBounds,
+        is_counted: BoolArray | None = None,
+    ) -> None:
         self._sample = sample
         self._path = path
         self._format = time_format
         self._times = sample.read_event_times(path, time_format)
         self._timestamps = sample.timestamps
-        self._has_value = sample.has_value
+        self._has_value = sample.has_value if is_counted is None else sample.has_value & ~is_counted
         # The bounds move with the clock, so a time that became the record's timestamp was within them.
         is_in_bounds = (self._times >= bounds.least_ms) & (self._times <= bounds.greatest_ms)
         self._is_usable = self._has_value & (self._times >= 0) & (is_in_bounds | (self._times == self._timestamps))
@@ -69,7 +81,7 @@ class TimeInspector:
             row, cause, options = self._diagnose(is_faulty, is_all=count == total)
             example = self._make_example(row, cause)
             command = topics_command("alter", topic, options) if options else None
-            advice = _BORROWED if command is None else f"To fix this for new records, run: {command}"
+            advice = BORROWED if command is None else f"To fix this for new records, run: {command}"
         else:
             fault = self._find_mistimed(topic)
             if fault is None:
@@ -101,13 +113,22 @@ class TimeInspector:
             return faults
 
         row, cause, options = self._diagnose(is_faulty, is_all=False)
-        widening = _make_copy_command(topic, options)
+        # A copy with the same settings marks the records, so that a query can leave them out.
+        same_format = "auto" if self._format is None else self._format.value
+        widening = _make_copy_command(topic, options) or copy_command(topic, self._path.text, same_format)
         replacement = None
         if count == total:
             row, cause, options = self._diagnose(is_faulty, is_all=True)
             replacement = _make_copy_command(topic, options)
         example = self._make_example(row, cause, widening, replacement)
         return [*faults, SampledFault(WarningCode.UNUSABLE_EVENT_TIME.text, "", subject, count, count, example)]
+
+    def explain_untimed(self, topic: str) -> Example:
+        """Diagnose a sample that has only untimed records. The commands copy the topic with the right times."""
+        row, cause, options = self._diagnose(self._has_value, is_all=False)
+        _, cause_of_all, options_for_all = self._diagnose(self._has_value, is_all=True)
+        widening, replacement = _make_copy_command(topic, options), _make_copy_command(topic, options_for_all)
+        return self._make_example(row, cause_of_all if replacement else cause, widening, replacement)
 
     def _find_unusable(self) -> tuple[str, BoolArray]:
         """Return the records whose time is unusable or in another unit, after the words that describe them."""
@@ -200,15 +221,18 @@ class TimeInspector:
         return self._path.find(self._sample.read_for(row, self._path))
 
 
-def advise_time(fault: SampledFault, *, may_replace: bool) -> tuple[str | None, str]:
+def advise_time(fault: SampledFault, *, may_replace: bool) -> tuple[str, str]:
     """Return the command and the remedy for stored records. With `may_replace`, nearly all of them have the fault."""
     command = (fault.example.replacement if may_replace else None) or fault.example.widening
-    if command is None:
-        return None, _BORROWED
+    assert command is not None, "A copy corrects or marks any sampled record."
+    return command, advise_copy(command, fault.code)
+
+
+def advise_copy(command: str, code: str) -> str:
     advice = "Stored records keep their timestamps, so limit _ts to a range without them, or query a copy."
-    if fault.code == WarningCode.UNUSABLE_EVENT_TIME.text:
+    if code == WarningCode.UNUSABLE_EVENT_TIME.text:
         advice += " For new records, pass the same time options to `topics alter`."
-    return command, f"{advice} To copy the records to a new topic with the right times, run: {command}"
+    return f"{advice} To copy the records to a new topic with the right times, run: {command}"
 
 
 def _make_copy_command(topic: str, options: Sequence[str]) -> str | None:
@@ -219,12 +243,30 @@ def _make_copy_command(topic: str, options: Sequence[str]) -> str | None:
 
 
 def omit_mistimed(warnings: Iterable[TopicWarning]) -> list[TopicWarning]:
-    """Omit the warning about records from before the time setting, for a query that does not use their timestamps.
+    """Adapt the warnings about the event time to a query that does not use timestamps.
 
-    The other warnings about the event time become advice.
+    The one about many records without a usable time becomes advice, and the others are omitted.
     """
-    kept = [one for one in warnings if one.code != WarningCode.DIFFERENT_EVENT_TIME.text]
-    return [one.to_advice() if one.problem == "event_time" else one for one in kept]
+    kept: list[TopicWarning] = []
+    for warning in warnings:
+        if warning.problem != "event_time":
+            kept.append(warning)
+        elif warning.code == WarningCode.UNUSABLE_EVENT_TIME.text and not _are_untimed_strays(warning):
+            kept.append(warning.to_advice())
+    return kept
+
+
+def omit_untimed(warnings: Iterable[TopicWarning]) -> list[TopicWarning]:
+    """Omit the warnings about untimed records, for a statement that reads their mark and so decides about them."""
+    return [warning for warning in warnings if not counts_untimed_records(warning)]
+
+
+def counts_untimed_records(warning: TopicWarning) -> bool:
+    return warning.code == WarningCode.UNUSABLE_EVENT_TIME.text and UNTIMED in warning.columns
+
+
+def _are_untimed_strays(warning: TopicWarning) -> bool:
+    return counts_untimed_records(warning) and are_strays(warning.count, warning.total)
 
 
 def suggest_lateness(times_ms: Int64Array, partitions: Int64Array) -> int:

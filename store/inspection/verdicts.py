@@ -23,9 +23,6 @@ def fails_by_default(warning: TopicWarning) -> bool:
     """Return whether a warning is an error. One with a code of another release is none."""
     if not warning.affects_result:
         return False
-    # No setting gives a record a time that it does not have, so this error would have no remedy.
-    if warning.code == WarningCode.UNUSABLE_EVENT_TIME.text and warning.command is None:
-        return False
     verdict = _VERDICTS.get(warning.code)
     if verdict is Verdict.ERROR_UNLESS_STRAY:
         return not are_strays(warning.count, warning.total)

@@ -175,9 +175,10 @@ class WarningCode(Enum):
         Area.EVENT_TIME,
         "event_time",
         Verdict.ERROR_UNLESS_STRAY,
-        "In over 1% of the queried range, the time field is absent, cannot be read, or has another unit. It is an"
-        " error only if another field or format would read the times, and the query depends on `_ts`.",
-        "Run the command in the message, which copies the records to a new topic with the right times, and query that.",
+        "The time field of a record in the queried range is absent, cannot be read, or is outside the topic's bounds."
+        " Or it has another unit in over 1% of the range. It affects only a query that depends on `_ts`.",
+        "Leave such records out with the condition `_headers->>'timesplit.borrowed' IS NULL`. If the message has a"
+        " command, it copies the records to a new topic with the right times.",
     )
     DIFFERENT_EVENT_TIME = Explanation(
         Area.EVENT_TIME,

@@ -8,7 +8,7 @@ Memory does not grow with the topic. If records are so far out of order that mor
 wait, the older half is emitted first and the rest is read again. A millisecond is never split.
 """
 
-from collections.abc import Generator, Hashable, Iterator, Sequence
+from collections.abc import Callable, Generator, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, Protocol
 import numpy as np
 
 from ..decoding.attributes import AttributeDecoder
+from ..decoding.record_parts import EncodedRecords, RecordParts
 from ..decoding.schema_cache import NO_SCHEMAS, MissingCheck, SchemaCache, SchemaId
 from ..errors import BatchError
 from ..index.tail import repeat_partition
@@ -40,6 +41,8 @@ from .format import FRAME_BYTES, NEVER
 BUFFERED_EVENTS_MAX: Final = 1 << 20
 UNKNOWN: Final = -1
 _PART_SPANS: Final = RecordPositions.key_spans, RecordPositions.value_spans, RecordPositions.header_spans
+
+FaultFinder = Callable[[RecordParts], Mapping[str, BoolArray]]
 
 
 class Pieces(NamedTuple):
@@ -275,9 +278,9 @@ class PackSource:
         """Return all events of a piece of `identify_pieces`, also those outside the requested range."""
         return self._read(self._pieces, row, decoder)[0]
 
-    def find_mistyped(self, row: int, decoder: AttributeDecoder) -> dict[str, Block]:
+    def find_mistyped(self, row: int, find_faults: FaultFinder) -> dict[str, Block]:
         """Return the events of a piece that have a fault, by its key."""
-        block, _ = self._read(self._pieces, row, decoder, wants_masks=True)
+        block, _ = self._read(self._pieces, row, None, find_faults=find_faults)
         keys = Block(block.timestamps, block.partitions, block.offsets)
         masks = {name: one.values.astype(np.bool_, copy=False) for name, one in block.columns.items()}
         return {name: take_rows(keys, mask) for name, mask in masks.items() if mask.any()}
@@ -349,12 +352,14 @@ class PackSource:
         row: int,
         decoder: AttributeDecoder | None,
         *,
-        wants_masks: bool = False,
+        find_faults: FaultFinder | None = None,
         wants_batches: bool = False,
     ) -> tuple[Block, Sequence[RecordPositions]]:
-        """Return a piece's events, and its batches if they were read. With `wants_masks`, the columns mark faults."""
+        """Return a piece's events, and its batches if they were read. With `find_faults`, the columns mark faults."""
         first, end, key = pieces.first_offsets.item(row), pieces.end_offsets.item(row), None
-        if (cache := self._cache if decoder is None and not wants_batches else None) is not None:
+        needs_records = decoder is not None or find_faults is not None or wants_batches
+        cache = None if needs_records else self._cache
+        if cache is not None:
             key = self._identify(pieces, row)
             if (cached := cache.get_many([key])[0]) is not None:
                 times, offsets = map(NarrowColumn.widen_cells, cached)
@@ -365,10 +370,13 @@ class PackSource:
             with suppress(BatchError):
                 batches += [] if header.is_control else [locate_records(batch, header)]
         columns: dict[str, Column] = {}
-        if decoder is not None and batches:
+        if needs_records and batches:
             keys, values, headers = ([*map(get_spans, batches)] for get_spans in _PART_SPANS)
-            decoded = decoder.decode_records(values, keys, headers)
-            columns = {name: Column(one) for name, one in decoded.faults.items()} if wants_masks else decoded.columns
+            records = EncodedRecords(values, keys, headers)
+            if decoder is not None:
+                columns = decoder.decode_parts(records).columns
+            elif find_faults is not None:
+                columns = {key: Column(mask) for key, mask in find_faults(records).items()}
         times = np.concatenate([np.empty(0, np.int64), *(one.timestamps for one in batches)])
         all_offsets = np.concatenate([times[:0], *(one.offsets for one in batches)])
         block = Block(times, repeat_partition(self.partition, len(times)), all_offsets, columns)

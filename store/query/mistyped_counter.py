@@ -7,6 +7,9 @@ only where that does not suffice:
 - for attributes that were declared or changed after a run was written, and
 - in the packs and the log of a topic without a live index.
 
+Untimed records (`store.decoding.untimed`) are counted in the same way, except where `counts_untimed` leaves them to a
+sample.
+
 The count is exact, so that work ends only with the query's deadline. Its results are cached for each row group, piece
 and run, so a query that is repeated continues where the last one stopped.
 """
@@ -20,18 +23,19 @@ import numpy as np
 
 from ..decoding.attributes import AttributeDecoder
 from ..decoding.faults import Fault, is_plausible
+from ..decoding.record_parts import RecordParts
 from ..decoding.schema_cache import SchemaCache
+from ..decoding.untimed import UNTIMED, find_untimed
 from ..index.filtered_source import FilteredSource
 from ..index.time_index import IndexSnapshot, find_rows
 from ..inspection.range_findings import Example
-from ..inspection.range_warnings import explain_examples
-from ..inspection.samples import Sample, SampledRecord
+from ..inspection.samples import SampledRecord
 from ..inspection.value_counts import map_fault_keys
 from ..inspection.verdicts import are_strays
 from ..limits.lru_cache import BytesCache
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import slice_block, take_rows
-from ..model.blocks import Block
+from ..model.blocks import Block, BoolArray
 from ..model.events import ALL_TIME, TIMESTAMP_MS_MIN, TimeRange
 from ..model.schema import Schema
 from ..model.sources import Source
@@ -43,6 +47,8 @@ from .planner import covers, intersect
 
 INLINE_EVENTS_MAX: Final = 65_536
 EXAMPLES_MAX: Final = 20
+# The most events of a partition without a live index that are read only to count the untimed ones.
+UNTIMED_SEARCH_EVENTS_MAX: Final = 1_000_000
 # The estimated memory of a cache entry, of each column in its key, of an event's key, and of an `Example`.
 ENTRY_BYTES: Final = 256
 COLUMN_BYTES: Final = 8
@@ -53,8 +59,9 @@ MistypedCache = BytesCache[Hashable, object]
 EventsByColumn = Mapping[str, Block]
 Counts = Mapping[str, MistypedCount]
 Filters = Sequence[FilteredSource]
+Diagnosis = Callable[[Sequence[SampledRecord]], Example]
 
-_NOT_NULL: Final = (Fault.MULTILINE, Fault.WRONG_UNIT)
+_NOT_NULL: Final = (Fault.MULTILINE, Fault.WRONG_UNIT, UNTIMED)
 _NOTHING: Final[Mapping[str, object]] = {}
 
 
@@ -84,8 +91,20 @@ def select_suspects(sources: Sequence[Source]) -> list[Source]:
     ]
 
 
+def counts_untimed(source: Source) -> bool:
+    """Return False if a source may have untimed records that are not counted. An earlier release counted none."""
+    if isinstance(source, StoredRun):
+        file = source.file if isinstance(source, EvolvedRun) else source
+        return UNTIMED in (file.counted_faults or ())
+    if isinstance(source, PackSource):
+        return source.count <= UNTIMED_SEARCH_EVENTS_MAX
+    return True
+
+
 class MistypedCounter:
     """Counts the faults of some decoded columns by their keys, within a time range, for one query.
+
+    `names` has these columns, and `UNTIMED` to count the untimed records too.
 
     Its methods block, and raise WouldWaitError and the errors of the sources.
     """
@@ -93,14 +112,16 @@ class MistypedCounter:
     def __init__(
         self,
         topic_id: bytes,
-        schema: Schema,
+        schema: Schema | None,
         names: Collection[str],
         span: TimeRange,
         registered: SchemaCache,
         cache: MistypedCache,
     ) -> None:
-        self._columns = map_fault_keys(schema, names)
+        self._columns = {} if schema is None else map_fault_keys(schema, names)
         self.tallies: Final = {key: Tally() for key in self._columns}
+        if UNTIMED in names:
+            self.tallies[UNTIMED] = Tally()
         self._topic_id = topic_id
         self._schema = schema
         self._span = span
@@ -119,26 +140,20 @@ class MistypedCounter:
                 self._count_pieces(source, filters)
         return self
 
-    def explain(self, topic: str, name: str) -> Example | None:
-        """Diagnose some of the newest events with a fault, if they can be read."""
+    def explain(self, name: str, diagnose: Diagnosis, settings: Hashable) -> Example | None:
+        """Diagnose some of the newest events with a fault, if they can be read. `diagnose` depends on `settings`."""
         tally = self.tallies[name]
         if tally.source is None or not len(newest := tally.load_newest()):
             return None
         events = take_rows(newest, np.linspace(0, len(newest) - 1, min(EXAMPLES_MAX, len(newest))).astype(np.intp))
         # The key has every record that the result may quote, so an erased one is not shown again.
-        key = (
-            self._topic_id,
-            events.partitions.tobytes(),
-            events.offsets.tobytes(),
-            self._define((name,)),
-            *self._schema.attributes,
-        )
+        key = self._topic_id, events.partitions.tobytes(), events.offsets.tobytes(), self._define((name,)), settings
         if (example := cast("Example | None", self._cache.get(key))) is None:
             before_long_work()
             records = tally.source.records(events.partitions, events.offsets)
             sampled = [*map(SampledRecord, events.partitions.tolist(), records)]
-            sample = Sample(sampled, self._registered, reads_lines=self._schema.reads_lines)
-            self._cache.put(key, example := explain_examples(topic, self._schema, name, sample), EXAMPLE_BYTES)
+            example = diagnose(sampled)
+            self._cache.put(key, example, EXAMPLE_BYTES)
         return example
 
     def _count_indexed(self, index: IndexSnapshot, filters: Filters) -> None:
@@ -190,6 +205,7 @@ class MistypedCounter:
         if not key.startswith(Fault.WRONG_UNIT):
             return key == Fault.MULTILINE or not file.is_full(self._columns[key])
         name = self._columns[key]
+        assert self._schema is not None, "The column is an attribute."
         known, unit = file.summary(ALL_TIME, [name]).attributes[name], self._schema.field(name).cell_unit
         return bool(known.count) and not is_plausible(int(known.min or 0), int(known.max or 0), unit.per_second)
 
@@ -198,8 +214,8 @@ class MistypedCounter:
         before_long_work()
         file, changed = (run.file, run.decoded_names) if isinstance(run, EvolvedRun) else (run, ())
         groups = file.groups_in(self._span)
-        columns = [*{self._columns[key] for key in names}]
-        needs_all = any(self._columns[key] in changed or key.startswith(_NOT_NULL) for key in names)
+        columns = self._list_columns(names)
+        needs_all = any(key.startswith(_NOT_NULL) for key in names) or any(column in changed for column in columns)
         suspects = groups if needs_all else [*file.find_null_groups(columns, groups)]
         totals: dict[str, MistypedCount] = {}
         for group in reversed(suspects):
@@ -220,22 +236,20 @@ class MistypedCounter:
             block = file.read_row_group(group, [ROW_NUMBER])
             records = file.record_parts(block.columns[ROW_NUMBER].values.astype(np.int64, copy=False))
             keys = Block(block.timestamps, block.partitions, block.offsets)
-            masks = self._make_decoder(names).decode_parts(records).faults
-            return {name: take_rows(keys, mask) for name, mask in masks.items() if name in names and mask.any()}
+            masks = self._find_faults(names, records)
+            return {name: take_rows(keys, mask) for name, mask in masks.items() if mask.any()}
 
         return _Piece((file.description.sha256, group, self._define(names)), decode)
 
     def _count_pieces(self, source: PackSource, filters: Filters) -> None:
         before_long_work()
-        names = tuple(self.tallies)
-
-        def decode(row: int) -> EventsByColumn:
-            found = source.find_mistyped(row, self._make_decoder(names))
-            return {key: events for key, events in found.items() if key in names}
-
+        names = tuple(self.tallies if counts_untimed(source) else self._columns)
+        if not names:
+            return
+        find_faults = partial(self._find_faults, names)
         for row, identity in reversed(source.identify_pieces(self._span)):
             key = self._topic_id, identity, self._define(names)
-            self._add_piece(source, _Piece(key, partial(decode, row)), names, filters)
+            self._add_piece(source, _Piece(key, partial(source.find_mistyped, row, find_faults)), names, filters)
 
     def _add_piece(self, source: Source, piece: _Piece, names: Sequence[str], filters: Filters) -> Counts:
         """Add the faults of a piece that the query sees, and return the counts of the whole piece.
@@ -288,20 +302,28 @@ class MistypedCounter:
     def _store_counts(self, key: Hashable, counts: Counts, names: Sequence[str]) -> None:
         self._cache.put(key, counts, len(names) * COLUMN_BYTES + (1 + len(counts)) * ENTRY_BYTES)
 
-    def _make_decoder(self, names: Sequence[str]) -> AttributeDecoder:
-        schema = self._schema.only({self._columns[key] for key in names}) or self._schema
-        return AttributeDecoder(schema, self._registered, checks_units=True)
+    def _list_columns(self, names: Sequence[str]) -> list[str]:
+        """Return the columns that must be decoded to find the faults with these keys."""
+        return [*{self._columns[key] for key in names if key != UNTIMED}]
+
+    def _find_faults(self, names: Sequence[str], records: RecordParts) -> dict[str, BoolArray]:
+        masks = find_untimed(records) if UNTIMED in names else {}
+        columns = self._list_columns(names)
+        if self._schema is not None and columns:
+            schema = self._schema.only(columns) or self._schema
+            faults = AttributeDecoder(schema, self._registered, checks_units=True).decode_parts(records).faults
+            masks |= {key: mask for key, mask in faults.items() if key in names}
+        return masks
 
     def _define(self, names: tuple[str, ...]) -> Hashable:
         """Return everything that determines which events have these faults."""
+        schema = self._schema
+        if schema is None:
+            return names
         if (found := self._definitions.get(names)) is None:
-            schema = self._schema
             settings = schema.reads_header_ids, schema.reads_lines, len(self._registered.kinds)
-            found = self._definitions[names] = (
-                names,
-                frozenset((one, schema.field(self._columns[one])) for one in names),
-                settings,
-            )
+            fields = frozenset((key, schema.field(self._columns[key])) for key in names if key != UNTIMED)
+            found = self._definitions[names] = names, fields, settings
         return found
 
 

@@ -39,6 +39,7 @@ from ..errors import (
 )
 from ..model.byte_spans import Spans
 from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, Record
+from ..model.field_paths import RESERVED_HEADER_PREFIX
 from .headers import check_headers, locate_headers, read_headers
 from .tables import Headers, RecordTable
 
@@ -479,15 +480,18 @@ def locate_only_value(
 ) -> memoryview | None:
     """Validate a batch of one record as a producer sends it, and return its value, without the fixed cost of numpy.
 
-    Return None if it needs `locate_records`: it has several records, is invalid, has a timestamp delta, or lacks its
-    value or a needed key. Raises as `locate_records` does if it cannot be decompressed.
+    Return None if it needs `locate_records`: it has several records, is invalid, has a timestamp delta or a reserved
+    header, or lacks its value or a needed key. Raises as `locate_records` does if it cannot be decompressed.
     """
     if kernel.compiled is None or header.record_count != 1 or header.attributes & LOG_APPEND_TIME:
         return None
     payload, row = read_payload(batch, header, inflated_bytes_max), array("q", bytes(64))
     if kernel.compiled.scan(payload, 1, header.last_offset_delta, row) != (0, 0):
         return None
-    _, _, key_start, _, value_start, value_end, _, _ = row
+    _, _, key_start, _, value_start, value_end, headers_start, record_end = row
+    has_headers = record_end - headers_start > 1
+    if has_headers and RESERVED_HEADER_PREFIX.encode() in bytes(payload[headers_start:record_end]):
+        return None
     return None if value_start < 0 or (needs_key and key_start < 0) else payload[value_start:value_end]
 
 

@@ -1,25 +1,29 @@
-"""Marks the records whose timestamp the leader has borrowed, so that their digests do not depend on that time.
+"""Marks the records whose timestamp the leader has borrowed, because they have no usable time.
 
-The header `timesplit.borrowed` has the value `<borrowed ms>:<producer's ms>`. It applies only while its first number
-is the record's timestamp, because a record keeps its headers when it is copied to another topic and retimed there.
+The header `timesplit.borrowed` has the value `<borrowed ms>:<producer's ms>`. Queries count the records that have it
+(`store.decoding.untimed`), and digests use the producer's time in place of the borrowed one.
 """
 
+from collections.abc import Buffer, Mapping
 from typing import Final
 
 from ..encoding.varints import encode_varint, read_varint
+from ..errors import BatchError
 from ..model.blocks import Int64Array
-from .batches import CODEC_MASK, BatchHeader, RecordPositions, assemble_batch, locate_records
+from .batches import CODEC_MASK, BatchHeader, RecordPositions, assemble_batch, locate_records, read_payload
 from .digests import BORROWED_HEADER, find_own_time
 from .headers import locate_headers
 
 _NAME: Final = BORROWED_HEADER.encode()
 _ENCODED_NAME: Final = encode_varint(len(_NAME)) + _NAME
+# A replica searches batches on its event loop.
+SEARCHED_BYTES_MAX: Final = 256 << 10
 
 
-def mark_borrowed(
-    header: BatchHeader, positions: RecordPositions, rows: Int64Array, timestamps: Int64Array, now_ms: int
+def replace_marks(
+    header: BatchHeader, positions: RecordPositions, marks: Mapping[int, bool], timestamps: Int64Array, now_ms: int
 ) -> RecordPositions:
-    """Return the records with the header on each of the ascending `rows`. `timestamps` has all records' new times.
+    """Set or remove the header of each row in `marks`. `timestamps` has all records' new times.
 
     A record whose producer has set no timestamp counts as produced at `now_ms`. Otherwise, all such records with the
     same key and value would be copies of the first. Raises InflatedTooLargeError.
@@ -27,20 +31,33 @@ def mark_borrowed(
     payload = positions.payload
     parts: list[bytes | memoryview] = []
     copied_end = 0
-    row_numbers: list[int] = rows.tolist()
-    for row in row_numbers:
+    for row in sorted(marks):
         start = int(positions.record_ends[row - 1]) if row else 0
         headers_start, end = int(positions.headers_starts[row]), int(positions.record_ends[row])
         _, fields_start = read_varint(payload, start, end)
         others, produced_ms = _remove_marks(payload[headers_start:end], int(positions.timestamps[row]))
-        value = b"%d:%d" % (timestamps[row], now_ms if produced_ms < 0 else produced_ms)
-        mark = _ENCODED_NAME + encode_varint(len(value)) + value
-        record = b"".join((payload[fields_start:headers_start], encode_varint(len(others) + 1), *others, mark))
+        headers: list[bytes | memoryview] = [*others]
+        if marks[row]:
+            value = b"%d:%d" % (timestamps[row], now_ms if produced_ms < 0 else produced_ms)
+            headers.append(_ENCODED_NAME + encode_varint(len(value)) + value)
+        record = b"".join((payload[fields_start:headers_start], encode_varint(len(headers)), *headers))
         parts += (payload[copied_end:start], encode_varint(len(record)), record)
         copied_end = end
     parts.append(payload[copied_end:])
     uncompressed = header._replace(attributes=header.attributes & ~CODEC_MASK)
     return locate_records(assemble_batch(uncompressed, b"".join(parts)))
+
+
+def has_only_borrowed(batch: Buffer, header: BatchHeader) -> bool:
+    """Return whether a batch has records, and all have the header. A large batch is assumed to have others."""
+    if header.length_bytes > SEARCHED_BYTES_MAX or not header.record_count:
+        return False
+    try:
+        payload = bytes(read_payload(batch, header, SEARCHED_BYTES_MAX))
+    except BatchError:
+        return False
+    # The name follows its length, so a value would have to imitate a header to be mistaken for one.
+    return payload.count(_ENCODED_NAME) == header.record_count
 
 
 def _remove_marks(section: memoryview, timestamp_ms: int) -> tuple[list[memoryview], int]:

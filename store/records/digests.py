@@ -49,9 +49,10 @@ from .batches import (
 )
 
 BORROWED_HEADER: Final = "timesplit.borrowed"
-"""Has the ASCII value `<borrowed ms>:<producer's ms>` on a record that got its timestamp from its neighbours.
+"""Has the ASCII value `<borrowed ms>:<producer's ms>` on a record that had no usable time.
 
-Only the last one counts, and only if its first number is the record's timestamp, because apps forward headers.
+For a digest, only the last one counts, and only if its first number is the record's timestamp, because apps
+forward headers.
 """
 DIGEST: Final = struct.Struct("=QQq")
 SLOT_BYTES: Final = 16

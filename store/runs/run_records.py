@@ -33,6 +33,8 @@ class RunRecords:
         return column_to_spans(self._read_column("_key"))
 
     def find_header(self, name: str) -> Spans | None:
+        if not len(self._headers.values):
+            return None
         import pyarrow as pa
         import pyarrow.compute as pc
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from store.errors import InvalidQueryError
+from store.records.digests import BORROWED_HEADER
 
 from ..syntax.constant_times import StatementInputs, read_text
 from ..syntax.cte_scopes import table_references
@@ -125,6 +126,8 @@ class Statement:
     """The same for each name in `tables`. Of a table that is missing here, the statement may use all columns."""
     uncast_columns: Mapping[str, frozenset[str] | None] | None = None
     """Like `table_columns`, but without the uses as the operand of TRY_CAST. It is None if there are no such uses."""
+    reads_borrowed_mark: bool = False
+    """Whether it names the header of the records without a usable time, and so decides itself how to treat them."""
     has_window_tables: bool = False
     """Whether the text calls `tumble` or `hop`."""
 
@@ -211,6 +214,7 @@ def analyze_statement(
         frozenset(name for name in tables if is_latest[name]),
         is_postgresql,
         frozenset(name for name in tables if is_current[name]),
+        reads_borrowed_mark=BORROWED_HEADER in query,
         has_window_tables=has_window_tables,
     )
 

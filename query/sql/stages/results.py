@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from raft.threads import run_slow_work
 from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata, StreamSnapshot
-from store.inspection.time_inspector import omit_mistimed
+from store.inspection.time_inspector import omit_mistimed, omit_untimed
 from store.inspection.topic_warnings import TopicWarning, omit_reported
 from store.inspection.verdicts import fails_by_default
 
@@ -89,6 +89,8 @@ async def _complete_warnings(
     depends_on_time = names_time or started.needs_event_order or bool(resolved.matches)
     if not depends_on_time:
         warnings = omit_mistimed(warnings)
+    if statement.reads_borrowed_mark:
+        warnings = omit_untimed(warnings)
 
     if warnings and is_description(statement):  # The result has no value of a table, so it cannot be wrong.
         warnings = [warning.to_advice() for warning in warnings]

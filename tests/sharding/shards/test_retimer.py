@@ -110,30 +110,47 @@ def test_a_single_record_may_have_a_timestamp_delta():
     assert [one.timestamp_ms for one in decode_records(Leader().check(memoryview(batch)).content)] == [T]
 
 
-def test_a_new_leader_borrows_the_highest_committed_time_until_the_partition_is_idle():
+def test_a_record_without_a_usable_time_gets_the_highest_timestamp_before_it_and_is_counted():
     leader = Leader()
+    assert leader.admit(T + 5, b"", T + 9, T, NOW + 3_600_001, -5) == [T + 5, T + 5, T + 9, T, T + 9, T + 9]
+    leader.clock.advance(3_600_000)
+    assert leader.admit(BAD) == [T + 9]
+    assert leader.admit(BAD, T + 20) == [T + 9, T + 20]
+    assert leader.retimer.unusable_count == 5
+
+
+def test_a_new_leader_borrows_only_a_committed_time():
+    leader = Leader()
+    leader.admit(T + 9)
     leader.split.greatest_ms = T
-    assert leader.admit(BAD) + leader.admit(BAD) == [T, T]
-    leader.clock.advance(5_000)
-    assert leader.admit(BAD) == [SENT]
     leader.epoch += 1
     assert leader.admit(BAD) == [T]
 
 
-def test_a_record_without_a_usable_time_borrows_a_neighbours_and_is_counted():
+def test_the_time_of_an_open_transaction_is_borrowed_only_by_a_transaction_or_a_tombstone():
     leader = Leader()
-    assert leader.admit(BAD, T, b"", T + 9, NOW + 3_600_001, -5) == [T, T, T, T + 9, T + 9, T + 9]
-    leader.clock.advance(4_999)
-    assert leader.admit(BAD) == [T + 9]
-    assert leader.admit(BAD, T + 20) == [T + 9, T + 20]
-    leader.clock.advance(5_000)
-    assert leader.admit(BAD) == [SENT]
-    assert leader.retimer.unusable_count == 7
+    leader.admit(T)
+    leader.admit(T + 9, producer=Producer(5, 0, 0, is_transactional=True))
+    assert leader.admit(BAD, producer=Producer(5, 0, 1, is_transactional=True)) == [T + 9]
+    assert leader.admit(BAD, None) == [T, T + 9]
 
 
-@pytest.mark.parametrize("sent_ms", [-1, NOW + 3_600_001, NOW - 60_001])
-def test_a_broken_clock_fails_no_batch(sent_ms):
-    assert Leader(message_timestamp_before_max_ms="60000").admit(sent_ms, sent_ms=sent_ms) == [NOW]
+@pytest.mark.parametrize("sent_ms", [-1, SENT, NOW + 3_600_001, NOW - 60_001])
+def test_an_empty_partition_lends_a_time_that_moves_no_watermark(sent_ms):
+    assert Leader(message_timestamp_before_max_ms="60000").admit(BAD, sent_ms=sent_ms) == [0]
+    assert Leader().admit(BAD, T + 5, T, sent_ms=sent_ms) == [T, T + 5, T]
+    leader = Leader()
+    leader.split.admitted_fence_ms = T
+    assert leader.admit(BAD, sent_ms=sent_ms) == [T]
+
+
+def test_only_the_records_without_a_usable_time_have_the_mark():
+    def list_headers(batch):
+        return [dict(record.headers) for record in decode_records(Leader().check(batch).content)]
+
+    assert list_headers(make_batch([T, BAD, None])) == [{}, {"timesplit.borrowed": b"%d:%d" % (T, SENT)}, {}]
+    copied = Record(0, T, b"k", value(T), (("timesplit.borrowed", b"%d:%d" % (T, SENT)), ("trace", b"7")))
+    assert list_headers(memoryview(bytearray(encode_batch([copied], base_offset=0)))) == [{"trace": b"7"}]
 
 
 def test_rejection_names_the_records_but_no_tombstone():
@@ -147,7 +164,7 @@ def test_rejection_names_the_records_but_no_tombstone():
 
 def test_a_tombstone_is_never_older_than_a_record_before_it():
     leader = Leader()
-    assert leader.admit(T + 5, T, None, BAD, T + 9, None) == [T + 5, T, T + 5, T, T + 9, T + 9]
+    assert leader.admit(T + 5, T, None, BAD, T + 9, None) == [T + 5, T, T + 5, T + 5, T + 9, T + 9]
     # None of these batches is committed yet.
     assert leader.admit(T + 20) + leader.admit(T + 1) + leader.admit(None, T + 2) == [T + 20, T + 1, T + 20, T + 2]
     leader.check(make_batch([T + 30, T])).retiming.on_received()
@@ -164,7 +181,7 @@ def test_lateness_applies_to_the_new_time_but_never_to_a_borrowed_one():
     leader.split.admitted_fence_ms = T
     with pytest.raises(InvalidTimestampError, match=str(T)):
         leader.admit(T)
-    assert leader.admit(None) == [T + 1]
+    assert leader.admit(None, BAD) == [T + 1, T + 1]
 
 
 def test_compacted_topics_still_need_keys_and_malformed_batches_are_rejected():
@@ -294,7 +311,7 @@ async def test_a_batch_waits_for_its_schema_unless_the_registry_denies_it(tmp_pa
     async with avro_topic(tmp_path, FakeRegistry()) as (node, partition):
         for schema_id in (7, 8):
             await produce(partition, avro_batch(T, schema_id), NOW)
-        assert [record.timestamp_ms for record in read_records(partition)] == [T, SENT]
+        assert [record.timestamp_ms for record in read_records(partition)] == [T, T]
         assert node.node.partitions.count_unusable_times() == {"t": 1}
 
 
@@ -315,7 +332,7 @@ async def test_a_registry_outage_is_retriable_and_reorders_no_new_producer(tmp_p
             await produce(partition, second, NOW)
         for batch in (first, second):
             await produce(partition, batch, NOW)
-        assert [record.timestamp_ms for record in read_records(partition)] == [SENT, T, T + 1]
+        assert [record.timestamp_ms for record in read_records(partition)] == [0, T, T + 1]
 
 
 async def test_the_setting_can_be_switched_on_and_off(tmp_path):

@@ -13,6 +13,7 @@ from store.inspection.verdicts import fails_by_default
 from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.queries import AggregateQuery, Function, Measure
 from store.model.schema import Schema
+from store.query import mistyped_counter
 from store.query.range_samples import RangeSampler
 from store.runs import writer
 from tests.support.fake_clock import FakeClock
@@ -127,6 +128,90 @@ async def test_the_verdict_is_the_same_on_a_node_that_merges_parts(tmp_path, mon
         await check_ranges(rng, nodes.stream(2, "t"), codes)
         read_in_parts(monkeypatch)
         await check_ranges(rng, nodes.stream(2, "t"), codes)
+
+
+async def write_untimed(rng, node, untimed_ms, first_number, share):
+    """Write a period to one partition, and add the timestamp of each record without a time to `untimed_ms`."""
+    records = [make_record(rng, first_number, None)]
+    last_ms = START_MS + first_number
+    for number in range(first_number + 1, first_number + PERIOD_RECORDS):
+        record = make_record(rng, number, None)
+        if rng.random() < share:
+            record = record._replace(value=rng.choice([b"{}", b'{"at": "soon"}', b'{"at": -1}']))
+            untimed_ms.append(last_ms)
+        else:
+            last_ms = record.timestamp_ms
+        records.append(record)
+    await write(node, records)
+
+
+async def check_untimed_counts(rng, stream, untimed_ms):
+    end = PERIOD_COUNT * PERIOD_RECORDS
+    for first, last in [(0, end), *(sorted(rng.sample(range(end), 2)) for _ in range(12))]:
+        span = TimeRange(first_ms=START_MS + first, end_ms=START_MS + last)
+        result = await stream.aggregate(AggregateQuery(measures=[Measure(Function.COUNT)], span=span))
+        warnings = [one for one in result.meta.warnings if one.affects_result]
+        count = sum(span.first_ms <= time_ms < span.end_ms for time_ms in untimed_ms)
+        assert [(one.code, one.count) for one in warnings] == ([("unusable_event_time", count)] if count else [])
+        assert any(map(fails_by_default, warnings)) == (count >= 10)
+
+
+@pytest.mark.parametrize("storage", ["live", "sealed", "merged", "compacted", "plain"])
+async def test_records_without_a_usable_time_are_counted_exactly_in_any_range(tmp_path, storage):
+    rng = random.Random(storage)
+    configs = CONFIGS | {"event.time.path": "at"}
+    if storage == "compacted":
+        configs |= {"cleanup.policy": "compact", "view.enabled": "false"}
+    request = NewTopic(name="t", partitions=1, schema=None if storage == "plain" else SCHEMA, configs=configs)
+    async with time_node(tmp_path, FakeClock()) as one:
+        topic = await one.node.topic_admin.create_topic(request)
+        untimed_ms = []
+        for period in range(PERIOD_COUNT):
+            await write_untimed(rng, one.node, untimed_ms, period * PERIOD_RECORDS, rng.choice([0, 0.03, 0.5]))
+            if storage in {"sealed", "merged"}:
+                await one.seal(topic)
+        if storage == "merged":
+            await one.merge_runs()
+        await check_untimed_counts(rng, one.node.streams.get("t"), untimed_ms)
+
+
+@pytest.mark.system
+async def test_a_node_that_merges_parts_counts_the_records_without_a_usable_time(tmp_path, monkeypatch):
+    rng = random.Random(1)
+    async with query_cluster(tmp_path, 2) as nodes:
+        topic = await nodes.create_on("t", [[1]], schema=SCHEMA, **{"event.time.path": "at"})
+        untimed_ms = []
+        for period in range(PERIOD_COUNT):
+            await write_untimed(rng, nodes[1].node, untimed_ms, period * PERIOD_RECORDS, 0.1 if period < 2 else 0)
+            if period in {1, 3}:
+                await nodes.seal(topic)
+        await nodes.until_settled()
+        read_in_parts(monkeypatch)
+        await check_untimed_counts(rng, nodes.stream(2, "t"), untimed_ms)
+
+
+async def test_a_topic_that_has_only_records_without_a_usable_time_can_be_sealed(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as one:
+        topic = await create(one.node, 1, **{"event.time.path": "at"})
+        await write(one.node, [Record(0, START_MS, None, b"{}")] * 20)
+        assert (await one.seal(topic)).record_count == 20
+        [warning] = await find_warnings(one.node.streams.get("t"), ALL_TIME)
+        assert (warning.count, warning.total) == (20, 20)
+
+
+async def test_records_that_lack_the_mark_or_are_too_many_to_search_are_found_by_the_sample(tmp_path, monkeypatch):
+    monkeypatch.setattr(mistyped_counter, "UNTIMED_SEARCH_EVENTS_MAX", PERIOD_RECORDS)
+    rng = random.Random(0)
+    async with time_node(tmp_path, FakeClock()) as one:
+        await one.node.topic_admin.create_topic(NewTopic(name="t", partitions=1))
+        await write(one.node, [Record(0, START_MS, None, b"{}")] * 20)
+        await one.node.topic_admin.set_topic_configs("t", {"event.time.path": "at"})
+        untimed_ms = []
+        await write_untimed(rng, one.node, untimed_ms, 0, 0.5)
+        result = await one.node.streams.get("t").aggregate(AggregateQuery(measures=[Measure(Function.COUNT)]))
+        [warning] = result.meta.warnings
+        assert (warning.count, fails_by_default(warning)) == (20 + len(untimed_ms), True)
+        assert "topics copy" in warning.command
 
 
 async def test_a_large_range_is_estimated_and_its_records_are_sampled_only_once(tmp_path, monkeypatch):

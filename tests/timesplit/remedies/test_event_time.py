@@ -1,5 +1,7 @@
 """The errors about event times concern only the queries that depend on the stored timestamps of faulty records."""
 
+import re
+
 import pytest
 
 from timesplit.errors import UnreliableResultError
@@ -40,8 +42,22 @@ def test_unusable_event_time_ends_in_the_copy(user, topic, value, configs):
     assert list_times(user, f"{topic}-timed") == [(T0 - HOUR_MS, 20)]
 
 
-def test_records_without_any_time_have_no_remedy_and_fail_only_a_strict_query(user):
-    user.fill("timeless", [{"at": T0}, {"n": 1}] * 20, partitions=1, configs={"event.time.path": "at"})
-    assert list_times(user, "timeless") == [(T0, 40)]
-    with pytest.raises(UnreliableResultError, match="20 of 40"):
-        user.database.sql("SELECT min(_ts) FROM timeless", strict=True)
+@pytest.mark.parametrize("schema", [None, {"n": "long"}])
+def test_many_records_without_a_time_fail_a_query_of_times_until_it_leaves_them_out(user, schema):
+    topic = "timeless" if schema is None else "timeless_stream"
+    user.fill(topic, [{"at": T0}, {"n": 1}] * 20, partitions=1, schema=schema, configs={"event.time.path": "at"})
+    assert user.query(f"SELECT count(*) FROM {topic}") == [(40,)]
+    message = user.provoke("unusable_event_time", f"SELECT min(_ts) FROM {topic}")
+    assert "20 of 40" in message
+    condition = re.search(r"add the condition (.+? IS NULL)", message)[1]
+    assert list_times(user, topic, condition) == [(T0, 20)]
+
+
+def test_a_stray_record_without_a_time_fails_only_a_strict_query_of_times(user):
+    values = [{"at": T0 + number} for number in range(600)]
+    user.fill("stray", [*values, {"at": "soon"}], partitions=1, configs={"event.time.path": "at"})
+    assert list_times(user, "stray") == [(T0, 601)]
+    with pytest.raises(UnreliableResultError, match="1 of 601"):
+        user.database.sql("SELECT min(_ts) FROM stray", strict=True)
+    user.database.sql("SELECT count(*) FROM stray", strict=True)
+    user.database.sql(f"SELECT min(_ts) FROM stray WHERE _ts < epoch_ms({T0 + 599})", strict=True)
