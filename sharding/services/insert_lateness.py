@@ -58,7 +58,7 @@ def read_column_times(
     keys: Sequence[bytes | None],
     headers: Sequence[Headers],
 ) -> Int64Array:
-    """Return the event times in a topic with these settings, without those that come from a clock or a neighbour."""
+    """Return the event times in a topic with these settings, without those that come from a clock or are borrowed."""
     if (rule := EventTimeRule.from_configs(configs)) is None:
         given = [one for one in timestamps if one is not None] if None in timestamps else timestamps
         # The leader rejects a timestamp that is out of range.

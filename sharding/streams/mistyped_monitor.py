@@ -13,7 +13,7 @@ from store.errors import DamagedRunError, StoreError
 from store.index.time_index import IndexSnapshot
 from store.inspection.evolution_warnings import EvolutionWarning
 from store.inspection.range_findings import Example, MistypedValues, RangeFindings, Suspicions
-from store.inspection.range_warnings import QueriedRange, explain_examples, list_suspicions, merge_warnings
+from store.inspection.range_warnings import QueriedRange, explain_examples, list_suspicions, merge_warnings, needs_total
 from store.inspection.samples import Sample, SampledRecord
 from store.inspection.time_inspector import TimeInspector
 from store.inspection.topic_warnings import TopicWarning
@@ -68,7 +68,7 @@ class MistypedMonitor:
         found = await self.find(local, plan, span, columns, suspicions)
         if found is _NO_FINDINGS and suspicions is _NO_SUSPICIONS:
             return []
-        total = await self._run(local, partial(_count_events, plan, span)) if found.has_faults else 0
+        total = await self._run(local, partial(_count_events, plan, span)) if needs_total(found, newest) else 0
         queried = QueriedRange(local.topic.name, plan.schema, total, is_whole_topic=span == ALL_TIME)
         return merge_warnings(queried, found, newest, evolved)
 
@@ -122,7 +122,7 @@ class MistypedMonitor:
         for key, tally in counter.tallies.items():
             if tally.count:
                 example: Example | None = None
-                diagnose = partial(self._diagnose, topic, schema, key)
+                diagnose = partial(self._diagnose, topic, schema, key, self._now_ms())
                 # Retention may have removed the records, which does not change the count.
                 with suppress(*READ_ERRORS):
                     example = await self._run(local, partial(counter.explain, key, diagnose, settings))
@@ -130,7 +130,7 @@ class MistypedMonitor:
         return found
 
     def _diagnose(
-        self, topic: StreamTopic, schema: Schema | None, key: str, records: Sequence[SampledRecord]
+        self, topic: StreamTopic, schema: Schema | None, key: str, now_ms: int, records: Sequence[SampledRecord]
     ) -> Example:
         sample = Sample(records, self._snapshots.topics.schemas.registered, reads_lines=topic.reads_lines)
         if key != UNTIMED:
@@ -138,7 +138,7 @@ class MistypedMonitor:
             return explain_examples(topic.name, schema, key, sample)
         rule = topic.event_time
         assert rule is not None, "Only a topic with a rule counts untimed records."
-        inspector = TimeInspector(sample, rule.path, rule.time_format, rule.compute_bounds(self._now_ms()))
+        inspector = TimeInspector(sample, rule.path, rule.time_format, rule.compute_bounds(now_ms))
         return inspector.explain_untimed(topic.name)
 
     async def _run(self, local: LocalTopic, work: Callable[[], T]) -> T:

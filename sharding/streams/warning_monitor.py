@@ -125,7 +125,7 @@ class WarningMonitor:
         """Return the warnings for a query that has taken its snapshot and uses these columns, or all if None."""
         schema = local.topic.schema
         decoded = set[str]() if schema is None else list_sources(schema, columns)
-        # The live index has no counts of unusable times, because only the leader sees them.
+        # The counts of attributes say nothing about the event time.
         if local.topic.event_time is None and (
             schema is None or not decoded or await self._are_clean(local, schema, decoded)
         ):

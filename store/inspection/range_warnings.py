@@ -6,6 +6,8 @@ A query fails on some of them (`verdicts`), so each message names a remedy for t
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from ..decoding.faults import NO_READING_FAULTS, Fault, split_key
 from ..decoding.untimed import UNTIMED
 from ..model.field_paths import RecordPart
@@ -78,6 +80,11 @@ def list_suspicions(newest: Iterable[TopicWarning], evolved: Iterable[EvolutionW
     return Suspicions(lacking, [*{writer for change in evolved for writer in change.affected}])
 
 
+def needs_total(found: RangeFindings, newest: Iterable[TopicWarning]) -> bool:
+    """Return whether `merge_warnings` needs the number of events in the range."""
+    return found.has_faults or any(map(_stops_time, newest))
+
+
 def merge_warnings(
     queried: QueriedRange,
     found: RangeFindings,
@@ -88,7 +95,11 @@ def merge_warnings(
     warnings = [*_warn_of_counted(queried, found.counted, newest), *_warn_of_sampled(queried, found.sampled)]
     reported = {(warning.problem, warning.attribute) for warning in warnings}
     unreported = [warning for warning in newest if (warning.problem, warning.attribute) not in reported]
-    warnings += [warning.to_advice() for warning in unreported if _is_advice_for_any_range(warning)]
+    for warning in unreported:
+        if _stops_time(warning) and not queried.total:
+            warnings.append(_extend_to_empty_range(warning))
+        elif _is_advice_for_any_range(warning):
+            warnings.append(warning.to_advice())
     warnings.sort(key=lambda warning: warning.attribute is not None)
 
     if not queried.is_whole_topic:
@@ -108,6 +119,18 @@ def omit_accepted(
         return bool(affected) and all(column in cast_only for column in affected)
 
     return [warning for warning in warnings if not is_accepted(warning)]
+
+
+def _stops_time(warning: TopicWarning) -> bool:
+    """Return whether nearly all of the newest records have no usable time, so that the timestamps no longer advance."""
+    is_unusable = warning.code == WarningCode.UNUSABLE_EVENT_TIME.text
+    return is_unusable and warning.count >= UNIT_CHANGE_SHARE_MIN * warning.total
+
+
+def _extend_to_empty_range(warning: TopicWarning) -> TopicWarning:
+    """Let the newest records fail a query of an empty range, such as the last hour, to which they may belong."""
+    message = f"The queried range is empty, but records without a usable time may belong to it. {_TO_OMIT_UNTIMED}"
+    return replace(warning, columns=[UNTIMED], message=f"{message} {warning.message}")
 
 
 def _is_advice_for_any_range(warning: TopicWarning) -> bool:

@@ -114,8 +114,7 @@ class TimeInspector:
 
         row, cause, options = self._diagnose(is_faulty, is_all=False)
         # A copy with the same settings marks the records, so that a query can leave them out.
-        same_format = "auto" if self._format is None else self._format.value
-        widening = _make_copy_command(topic, options) or copy_command(topic, self._path.text, same_format)
+        widening = _make_copy_command(topic, options) or self._make_plain_copy_command(topic)
         replacement = None
         if count == total:
             row, cause, options = self._diagnose(is_faulty, is_all=True)
@@ -125,6 +124,10 @@ class TimeInspector:
 
     def explain_untimed(self, topic: str) -> Example:
         """Diagnose a sample that has only untimed records. The commands copy the topic with the right times."""
+        if self._is_usable.any():
+            row = int(np.flatnonzero(self._is_usable)[-1])
+            cause = f"{self._path.text} is usable now, but was not with the settings or the clock at its arrival"
+            return self._make_example(row, cause, self._make_plain_copy_command(topic))
         row, cause, options = self._diagnose(self._has_value, is_all=False)
         _, cause_of_all, options_for_all = self._diagnose(self._has_value, is_all=True)
         widening, replacement = _make_copy_command(topic, options), _make_copy_command(topic, options_for_all)
@@ -150,10 +153,14 @@ class TimeInspector:
             return None
         row, path = rows[-1], self._path.text
         stored, actual = (np.datetime64(int(one), "ms") for one in (self._timestamps[row], self._times[row]))
-        command = copy_command(topic, path, None if self._format is None else self._format.value)
+        command = self._make_plain_copy_command(topic)
         example = self._make_example(row, f"the timestamp is {stored}Z, but {path} is {actual}Z", command)
         subject = f"The stored timestamp differs from the event time {path}"
         return SampledFault(WarningCode.DIFFERENT_EVENT_TIME.text, "", subject, len(rows), len(rows), example)
+
+    def _make_plain_copy_command(self, topic: str) -> str:
+        """Return the command that copies the topic with its present settings, and so applies them to all records."""
+        return copy_command(topic, self._path.text, None if self._format is None else self._format.value)
 
     def _make_example(
         self, row: int, cause: str, widening: str | None = None, replacement: str | None = None

@@ -86,8 +86,8 @@ def _describe_times(result: "CopyResult", path: str) -> list[str]:
     messages: list[str] = []
     if result.unusable_count:
         messages.append(
-            f"{result.unusable_count:,} of the copied records had no usable time in {path}. Each has the time of a"
-            " neighbouring record, or else its old timestamp."
+            f"{result.unusable_count:,} of the copied records had no usable time in {path}. Each has the highest"
+            " timestamp before it in its partition."
         )
     if result.unread_count:
         messages.append(

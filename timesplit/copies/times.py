@@ -67,10 +67,9 @@ class TimePredictor:
         if found.missing_schemas and self._registry is None:
             return ChunkTimes(TIMESTAMP_MS_MIN, last_ms, unread_count=count)
         least_ms = int(usable_ms.min(initial=TIMESTAMP_MS_MAX))
-        if not is_usable.all():
-            # Such a record takes a neighbour's time, or keeps its own.
-            own_ms = int(records.timestamps[~is_usable].min())
-            least_ms = min(least_ms, own_ms, own_ms if previous_ms is None else previous_ms)
+        if previous_ms is not None and not is_usable.all():
+            # Such a record takes the highest time before it, which is at least this one.
+            least_ms = min(least_ms, previous_ms)
         return ChunkTimes(least_ms, last_ms, unusable_count=count)
 
     def _fetch_schemas(self, ids: frozenset[SchemaId]) -> bool:

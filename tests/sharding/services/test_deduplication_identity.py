@@ -50,11 +50,11 @@ async def read_values(node):
 
 
 @pytest.mark.parametrize("codec", Compression)
-def test_only_borrowed_times_are_marked_and_only_with_deduplication(codec):
+def test_only_borrowed_times_are_marked_and_that_of_a_tombstone_only_with_deduplication(codec):
     own = (("empty", b""), ("null", None), ("long", b"x" * 100))
     records = [Record(at, SENT + at, b"k", one, own) for at, one in enumerate([BAD, value(T), None, value(T + 1)])]
     plain = retime(Leader(), records, codec)
-    assert [record.headers for record in plain] == [own] * 4
+    assert [record.headers for record in plain] == [(*own, mark(T, SENT)), own, own, own]
     marks = [(mark(T, SENT),), (), (mark(T, SENT + 2),), ()]
     expected = [record._replace(headers=own + added) for record, added in zip(plain, marks, strict=True)]
     assert retime(Leader(**WINDOW), records, codec) == expected

@@ -121,8 +121,10 @@ async def test_an_outage_of_the_broker_is_not_silence(cluster_of, size, outage):
 
 @pytest.mark.parametrize("size", [pytest.param(1, marks=pytest.mark.evidence), 3])
 async def test_rejections_for_a_missing_writer_schema_are_not_silence(cluster_of, size):
-    async with cluster_of(size, configs={**CONFIGS, "event_time_path": "ts"}) as cluster:
+    async with cluster_of(size) as cluster:
         await separate_leaders(cluster) if size > 1 else None
+        await cluster.node(1).topic_admin.set_topic_configs("t", {"event.time.path": "ts"})
+        await asyncio.sleep(0.5)
         buffered_ms = wall_ms() + 1
         with patch.object(BatchRetiming, "check_schemas", side_effect=WriterSchemaPendingError("schema 7")):
             for _ in range(10):
