@@ -112,6 +112,16 @@ def test_a_rejection_is_shown_next_to_its_form_field(loading: Page, node: NodePr
     )
 
 
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16be"])
+def test_a_file_without_a_byte_order_mark_is_loaded_in_the_chosen_encoding(loading, node, encoding) -> None:
+    choose(loading, f"{encoding}.csv", "time,Stadt_ü\n2026-01-05,Köln\n".encode(encoding))
+    loading.get_by_role("button", name=f"read it as {encoding}").click()
+    loading.get_by_role("button", name=f"Create {encoding} and load 1 record").click()
+    expect(loading.get_by_role("status").filter(has_text=f"stored in {encoding}")).to_be_visible()
+    (row,) = node.get_json(f"/api/v1/topics/{encoding}/events?format=json")["rows"]
+    assert row["Stadt_ü"] == "Köln"
+
+
 def test_a_malformed_file_is_rejected_with_the_reason(loading: Page) -> None:
     choose(loading, "twice.csv", "a,a\n1,2\n")
     expect(loading.get_by_role("alert").filter(has_text="columns 1, 2 have the same name 'a'")).to_be_visible()
