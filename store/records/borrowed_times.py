@@ -4,13 +4,13 @@ The header `timesplit.borrowed` has the value `<borrowed ms>:<producer's ms>`. Q
 (`store.decoding.untimed`), and digests use the producer's time in place of the borrowed one.
 """
 
-from collections.abc import Buffer, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from ..encoding.varints import encode_varint, read_varint
 from ..errors import BatchError
 from ..model.blocks import Int64Array
-from .batches import CODEC_MASK, BatchHeader, RecordPositions, assemble_batch, locate_records, read_payload
+from .batches import CODEC_MASK, BatchHeader, Buffer, RecordPositions, assemble_batch, locate_records, read_payload
 from .digests import BORROWED_HEADER, find_own_time
 from .headers import locate_headers
 
