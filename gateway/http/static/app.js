@@ -120,8 +120,9 @@ function drawTitle({ topic, frame, count, splits, watermark }) {
     fact(topic.partitions, topic.partitions === 1 ? "partition" : "partitions"), sizeFact(true, "in Parquet files"), sizeFact(false, "unsealed"),
     watermark?.late_count > 0 && fact(formatNumber(watermark.late_count), watermark.late_count === 1 ? "late event" : "late events")]);
   render(byId("title"), make("h2", {}, frame?.title ?? heading ?? topic.name), facts,
-    make("span.quiet.right", {}, `times in ${zone.name}`),
-    make("details.calls", {}, make("summary", {}, "API calls"), make("div.box", {}, list)));
+    // The range controls name the zone where they are shown.
+    byId("range").hidden && make("span.quiet", {}, `times in ${zone.name}`),
+    make("details.calls.right", {}, make("summary", {}, "API calls"), make("div.box", {}, list)));
 }
 
 function drawWelcome({ cluster }) {

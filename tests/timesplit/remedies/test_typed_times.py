@@ -9,7 +9,7 @@ import pytest
 import timesplit
 from tests.support.sql_clients import run_command
 from timesplit import Record
-from timesplit.errors import InvalidArgumentError, InvalidQueryError
+from timesplit.errors import InvalidArgumentError, InvalidConfigError, InvalidQueryError
 
 EIGHTH_MS = 1_767_830_400_000  # 2026-01-08T00:00:00Z
 DAY_MS = 86_400_000
@@ -87,3 +87,8 @@ def test_a_command_inserts_a_record_at_a_time_that_looks_like_seconds(user):
     user.database.create_topic("early")
     run_command(user.node, "insert", "early", "{}", "--timestamp", "1970-01-20")
     assert user.database.events("early", start="1970-01-20", end="1970-01-21").num_rows == 1
+
+
+def test_the_filter_of_a_new_sync_destination_is_checked(user):
+    with pytest.raises(InvalidConfigError, match="write 2026-01-08"):
+        user.database.sync(f"http://{user.node.http}", topics="typed", source="edge", where="_ts >= 20260108")
