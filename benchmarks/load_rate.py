@@ -1,6 +1,7 @@
 """Throughput, CPU and memory of `timesplit load`: `python -m benchmarks load_rate [--rows 10000000]`.
 
-A separate process loads a CSV or JSON lines file of trades into a stream on a new node, which then counts them.
+A separate process loads a CSV or JSON lines file of trades into a stream on a new node, which then counts them. With
+`--tz Europe/Berlin`, the file has wall-clock times of that zone, which begin shortly before its repeated hour.
 """
 
 import argparse
@@ -13,21 +14,30 @@ import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 from benchmarks.runner.meters import own_cpu_s, own_memory_mib
 from benchmarks.runner.nodes import start_node
 from benchmarks.runner.options import option
 
 START = datetime(2026, 1, 5, 9, 30, tzinfo=UTC)
+ZONED_START = datetime(2025, 10, 25, 23, 50, tzinfo=UTC)
 SCHEMA = {"symbol": "string", "price": "double", "qty": "long", "venue": "string"}
 LINES_AT_ONCE = 10_000
 
 
-def lines(form: str, count: int) -> Iterator[str]:
+def format_time(elapsed: timedelta, zone: str | None) -> str:
+    if zone is None:
+        return (START + elapsed).isoformat(timespec="milliseconds")
+    wall = (ZONED_START + elapsed).astimezone(ZoneInfo(zone))
+    return wall.replace(tzinfo=None).isoformat(timespec="milliseconds")
+
+
+def lines(form: str, count: int, zone: str | None = None) -> Iterator[str]:
     if form == "csv":
         yield f"time,{','.join(SCHEMA)}\n"
     for at in range(count):
-        when = (START + timedelta(milliseconds=20 * at)).isoformat(timespec="milliseconds")
+        when = format_time(timedelta(milliseconds=20 * at), zone)
         row = (when, f"S{at % 500}", 100 + at % 977 / 100, at % 1000, "XNAS")
         if form == "csv":
             yield f"{row[0]},{row[1]},{row[2]},{row[3]},{row[4]}\n"
@@ -38,6 +48,7 @@ def lines(form: str, count: int) -> Iterator[str]:
 OPTIONS = [
     option("--rows", type=int, default=10_000_000),
     option("--form", choices=["csv", "jsonl"], default="csv"),
+    option("--tz", help="write the times without offsets in this zone; needs at least 400,000 rows"),
     option("--partitions", type=int, default=4),
 ]
 
@@ -46,10 +57,12 @@ def run(args: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / f"trades.{args.form}"
         with path.open("w") as file:
-            file.writelines(lines(args.form, args.rows))
+            file.writelines(lines(args.form, args.rows, args.tz))
         with start_node() as node:
             node.post_json("/api/v1/topics", {"name": "trades", "partitions": args.partitions, "schema": SCHEMA})
             command = [sys.executable, "-m", "timesplit", "load", "trades", str(path), "--key", "symbol"]
+            if args.tz:
+                command += ["--tz", args.tz]
             start, node_s = time.perf_counter(), own_cpu_s(node.pid)
             loading = subprocess.Popen(
                 [*command, "--http", node.http], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL

@@ -17,7 +17,7 @@ from .errors import UNKNOWN_VALUE, BadRow, BadRowsError, FileError
 from .members import RowMembers
 from .nested_fields import has_column
 from .options import NOW, ReadOptions, fold_name
-from .time_names import TIME_NAMES, match_parts, may_name_time
+from .time_names import TIME_NAMES, is_time_of_day_name, match_parts, may_name_time
 from .timestamp_columns import find_date_and_time, resolve_column, split_time_option
 from .type_inference import RowLocator
 
@@ -56,7 +56,17 @@ def choose_pattern_columns(options: ReadOptions, get_examples: Callable[[], Sequ
     if len(found) != 1:
         remedies = [("time", one.name) for one in found[:5]] or [("time", UNKNOWN_VALUE)]
         raise FileError(f"{len(found) or 'no'} columns have times in the format {pattern!r}", remedies=remedies)
-    return replace(options, time=found[0].name)
+    (time,) = found
+    others = [name for name in cells if name not in time.columns and cells[name]]
+    hours = [name for name in others if is_time_of_day_name(name, time.columns[0])]
+    if time.has_only_dates and hours:
+        both = ComposedTime([*time.columns, hours[0]]).name
+        cause = (
+            f"the time format reads only dates, and {hours[0]} may have the time of day: either extend the format and"
+            f" name {both} as the time, or choose the date alone"
+        )
+        raise FileError(cause, None, time.name, [("time", time.name)])
+    return replace(options, time=time.name)
 
 
 def resolve_composed_time(options: ReadOptions, names: Sequence[str]) -> ComposedTime:

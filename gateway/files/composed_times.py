@@ -41,10 +41,22 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 _DAY_US: Final = 86_400_000_000
 _EXAMPLE: Final = datetime(2026, 1, 5, 9, 30, tzinfo=UTC)
-_DIRECTIVE: Final = re.compile(r"%(.)")
+# All fields of this time differ. It is a Monday, so that it is the first day of its week.
+_AFTERNOON: Final = datetime(2026, 11, 23, 21, 47, 38, 123456, tzinfo=UTC)
+_SAME_CALENDAR_YEAR: Final = 2037
+_FIRST_VALUES: Final = {"microsecond": 0, "second": 0, "minute": 0, "hour": 0, "day": 1, "month": 1}
+# Common slips, and shorthands that only strftime knows, each with the directives that were meant.
+_CORRECTIONS: Final = (
+    {"F": "%Y-%m-%d", "D": "%m/%d/%y", "T": "%H:%M:%S", "R": "%H:%M", "h": "%b", "e": "%d", "P": "%p"},
+    {"H": "%I", "k": "%I"},
+    {"I": "%H", "l": "%H"},
+    {"M": "%m"},
+    {"D": "%d"},
+    {"Y": "%G", "U": "%V", "W": "%V"},
+)
+_DIRECTIVE: Final = re.compile(r"%[-_0^#]*[EO:]?(.)")
 _DIGIT_COUNTS: Final = {"Y": 4, "y": 2, "m": 2, "d": 2, "j": 3, "H": 2, "M": 2, "S": 2}
 _DIGIT_PATTERN: Final = re.compile(f"(?:%[{''.join(_DIGIT_COUNTS)}])+")
-_YEARS: Final = frozenset("YyGcx")
 _WEEKDAYS: Final = frozenset("aAuw")
 # As a number, 2020.10 would be 2020.1.
 _FALSE_FRACTION: Final = re.compile(r"%\w[.,]%\w")
@@ -69,6 +81,12 @@ class ComposedTime:
     @property
     def has_zone(self) -> bool:
         return "z" in _DIRECTIVE.findall(self.pattern or "")
+
+    @property
+    def has_only_dates(self) -> bool:
+        if self.pattern is None:
+            return "hour" not in self.parts and TIME_OF_DAY not in self.parts
+        return _AFTERNOON.strftime(self.pattern) == _AFTERNOON.replace(hour=20).strftime(self.pattern)
 
     @property
     def expectation(self) -> str:
@@ -113,36 +131,46 @@ class ComposedTime:
 
 
 def check_pattern(pattern: str) -> None:
-    """Raise FileError unless `strptime` can read times with this pattern."""
-    directives = set(_DIRECTIVE.findall(pattern))
-    if "Z" in directives:
-        raise FileError(f"the time format {pattern!r} has %Z, which ignores the zone: use %z for offsets such as +0100")
-    if directives.isdisjoint(_YEARS):
-        raise FileError(f"the time format {pattern!r} has no year: write a strptime pattern such as '%Y-%m-%d %H:%M'")
-    try:
-        _strptime(_EXAMPLE.strftime(pattern), pattern)
-    except (ValueError, re.error) as error:
-        raise FileError(f"the time format {pattern!r} is not a valid strptime pattern: {error}") from error
-    _check_no_field_is_ignored(pattern, directives)
-
-
-def _check_no_field_is_ignored(pattern: str, directives: set[str]) -> None:
-    if "p" in directives and "I" not in directives:
-        working = _replace_directives(pattern, {"H": "%I"})
-        advice = f"use {working!r}" if working != pattern else "add %I for the hour"
-        raise FileError(f"the time format {pattern!r} has %p, which is ignored without %I: {advice}")
-    has_day = not directives.isdisjoint("djcx")
-    has_week = not directives.isdisjoint("UWV")
-    has_weekday = not directives.isdisjoint(_WEEKDAYS)
-    if has_day or has_week == has_weekday or "V" in directives:
+    """Raise FileError unless `strptime` reads a time in this pattern without ignoring or inventing a field."""
+    problem = _find_problem(pattern)
+    if problem is None:
         return
-    if has_weekday:
-        raise FileError(f"the time format {pattern!r} has a weekday, which is ignored without a week: add the day")
-    problem = f"the time format {pattern!r} has a week, which is ignored without a weekday"
-    if "Y" not in directives:
-        raise FileError(f"{problem}: add a weekday, or use %G and %V for ISO weeks")
-    working = _replace_directives(pattern, {"Y": "%G", "U": "%V", "W": "%V"})
-    raise FileError(f"{problem}: if these are ISO weeks, use {working!r}, which reads their Mondays")
+    corrected = dict.fromkeys(_replace_directives(pattern, correction) for correction in _CORRECTIONS)
+    remedies = [("time_format", one) for one in corrected if _find_problem(one) is None]
+    raise FileError(f"the time format {pattern!r} {problem}", remedies=remedies[:1])
+
+
+def _find_problem(pattern: str) -> str | None:
+    """Write an example in the pattern and read it again. It must be the same time, cut off at some unit."""
+    if "Z" in _DIRECTIVE.findall(pattern):
+        return "has %Z, which ignores the zone: use %z for offsets such as +0100"
+    try:
+        if not _has_year(pattern):
+            return "has no year: write a strptime pattern such as '%Y-%m-%d %H:%M'"
+        text = _AFTERNOON.strftime(pattern)
+        found = _strptime(text, pattern)
+    except (ValueError, re.error) as error:
+        return f"is not a valid strptime pattern: {error}"
+    is_faithful = found in _list_truncations(_AFTERNOON) and found.strftime(pattern) == text
+    if not is_faithful:
+        return f"would read {text!r}, which stands for {_AFTERNOON:%Y-%m-%d %H:%M:%S}, as {found:%Y-%m-%d %H:%M:%S}"
+    # The hour 21 survives a round trip even if its "pm" is ignored.
+    morning = _AFTERNOON.replace(hour=9).strftime(pattern)
+    evening = morning.replace("AM", "PM").replace("am", "pm")
+    if evening != morning and _parse_text(evening, pattern) == _parse_text(morning, pattern):
+        return f"would read {evening!r} as a time in the morning"
+    return None
+
+
+def _has_year(pattern: str) -> bool:
+    return _AFTERNOON.strftime(pattern) != _AFTERNOON.replace(year=_SAME_CALENDAR_YEAR).strftime(pattern)
+
+
+def _list_truncations(time: datetime) -> list[datetime]:
+    found = [time]
+    for field, first_value in _FIRST_VALUES.items():
+        found.append(found[-1].replace(**{field: first_value}))
+    return found
 
 
 def _replace_directives(pattern: str, replacements: Mapping[str, str]) -> str:
@@ -151,7 +179,7 @@ def _replace_directives(pattern: str, replacements: Mapping[str, str]) -> str:
 
 def _looks_like_time(pattern: str) -> bool:
     """Return whether type inference would take texts in this pattern for times."""
-    if _YEARS.isdisjoint(_DIRECTIVE.findall(pattern)):
+    if not _has_year(pattern):
         return False
     example = pa.array([_EXAMPLE.strftime(pattern)])
     return any(not form.read(example).null_count for form in (*get_time_formats(None), YEAR))

@@ -63,7 +63,7 @@ def propose_nested(
         has_several_types = len(facts.kinds) > 1 and not facts.has_only_strings
         if field.kind is AttributeType.JSON or (field.kind is AttributeType.STRING and has_several_types):
             chosen = fit_known_numbers(field.path, facts) if name in options.mixed else None
-        elif options.is_local and field.kind is AttributeType.TIMESTAMP and stated is None:
+        elif options.tz not in {None, "UTC"} and field.kind is AttributeType.TIMESTAMP and stated is None:
             # Nested times are stored without the local offset, so a timestamp attribute would read them as UTC.
             chosen = replace(field, kind=AttributeType.STRING, unit=None)
         if chosen is None:

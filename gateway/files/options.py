@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from datetime import tzinfo
 from typing import Final
 
 from store.decoding.stated_types import NUMBERS
@@ -13,8 +14,13 @@ NOW: Final = "now"
 DAY_FIRST: Final = "day-first"
 MONTH_FIRST: Final = "month-first"
 YEAR_FIRST: Final = "year-first"
-UNITS: Final = {"ns": 1_000_000.0, "us": 1_000.0, "ms": 1.0, "s": 0.001}
-"""The units of epoch times, each with the number of units in a millisecond."""
+BEFORE: Final = "before"
+AFTER: Final = "after"
+TICKS: Final = "ticks"
+UNITS: Final = {"ns": 1_000_000.0, "us": 1_000.0, "ms": 1.0, "s": 0.001, TICKS: 10_000.0, "filetime": 10_000.0}
+"""The units of numeric times, each with the number of units in a millisecond."""
+ORIGINS_MS: Final = {TICKS: -62_135_596_800_000, "filetime": -11_644_473_600_000}
+"""The ticks of .NET count from the year 1, and the FILETIME of Windows from 1601. Other units count from 1970."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +32,10 @@ class ReadOptions:
     - `text`: columns that are read as strings, whatever they look like.
     - `mixed`: columns in which a value that does not fit the column's type is kept unchanged.
     - `unit`: the unit of numeric timestamps.
-    - `is_local`: times without a zone are in this machine's zone instead of UTC.
+    - `tz`: the zone of times that have none, instead of UTC, or the column with the zone of each row.
+    - `clock_change`: `BEFORE` or `AFTER`, for the offset of times that a clock change skips, and of repeated times that
+      the order of the rows does not decide.
+    - `has_more`: the content is a part of a file that continues.
     - `decimal`: the decimal mark, `.` or `,`.
     - `dates`: `DAY_FIRST`, `MONTH_FIRST` or `YEAR_FIRST`.
     - `types`: the types that the topic's attributes require of columns (`required_types`).
@@ -47,7 +56,9 @@ class ReadOptions:
     dates: str | None = None
     sheet: str | None = None
     unit: str | None = None
-    is_local: bool = False
+    tz: str | tzinfo | None = None
+    clock_change: str | None = None
+    has_more: bool = False
     text: frozenset[str] = frozenset()
     mixed: frozenset[str] = frozenset()
     types: Mapping[str, AttributeType] = field(default_factory=dict[str, AttributeType])

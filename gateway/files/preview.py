@@ -15,8 +15,10 @@ import orjson
 from numpy.typing import NDArray
 
 from .errors import UNKNOWN_VALUE, BadRowsError, FileError, FileTooLargeError
+from .file_zones import DividedHourError
 from .nested_attributes import propose_nested
 from .options import NOW, ReadOptions, fold_name
+from .parts import FilePart, find_first_part
 from .reader import FileFormat, FileRecords, find_conventions, read_file
 from .schema_proposal import list_text_numbers, propose_schema
 from .skipped_rows import read_good_rows
@@ -24,6 +26,7 @@ from .time_remedies import suggest_for_untimed
 from .topic_limits import TopicLimits, find_violation
 
 OPEN_DECISIONS_MAX: Final = 20
+CUTS_MAX: Final = 10
 # The records whose nested fields are read, which is slower than reading columns.
 NESTED_RECORDS_MAX: Final = 20_000
 SAMPLE_ROWS: Final = 200
@@ -127,6 +130,32 @@ def preview(
     )
 
 
+def preview_first_part(
+    content: bytes,
+    file_format: FileFormat,
+    options: ReadOptions,
+    records_max: int,
+    *,
+    seconds_max: float,
+    limits: TopicLimits | None = None,
+) -> tuple[FilePart, Preview]:
+    """Preview the first part of the content. Each part is loaded on its own, so it never ends in a repeated hour."""
+    ends_at = time.monotonic() + seconds_max
+    for _ in range(CUTS_MAX):
+        part = find_first_part(content, file_format, records_max=records_max, has_more=options.has_more)
+        part_options = replace(options, has_more=not part.is_last)
+        try:
+            return part, preview(
+                part.extract(content), file_format, part_options, seconds_max=seconds_max, limits=limits
+            )
+        except DividedHourError as error:
+            records_max = error.row_count
+            seconds_max = ends_at - time.monotonic()
+    raise FileError(
+        "the file cannot be divided outside the hours that clock changes repeat: use timesplit load instead"
+    )
+
+
 def suggest_topic_name(file_name: str) -> str:
     """Suggest a topic name for a file name, such as `Trades-2026` for `Trades 2026.csv.gz`."""
     stem = PurePath(file_name).name.split(".", 1)[0]
@@ -165,7 +194,7 @@ def _with_option(options: ReadOptions, option: str, value: str) -> ReadOptions:
             return replace(options, mixed=options.mixed | {value})
         case "time" if value == NOW and options.time is None:
             return replace(options, time=NOW, time_format=None)
-        case "time" | "time_format" | "decimal" | "dates" | "sheet" | "encoding":
+        case "time" | "time_format" | "tz" | "clock_change" | "unit" | "decimal" | "dates" | "sheet" | "encoding":
             return options if getattr(options, option) else replace(options, **{option: value})
         case _:
             return options

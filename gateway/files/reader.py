@@ -17,7 +17,7 @@ from functools import partial
 from itertools import islice
 from operator import methodcaller
 from pathlib import PurePath
-from typing import Final, NamedTuple, Protocol, TypeVar, cast
+from typing import Final, Protocol, TypeVar, cast
 from unicodedata import is_normalized, normalize
 
 import msgspec
@@ -28,7 +28,6 @@ import pyarrow.compute as pc
 
 from store.decoding.lenient_json import drop_if_unencodable, is_too_deep, try_parse_object
 from store.model.schema import AttributeType
-from store.model.timestamps import parse_timestamp_ms
 
 from .arrow_cells import translate_arrow_errors
 from .arrow_facts import iter_rounded_members
@@ -39,20 +38,23 @@ from .decompression import HEAD_BYTES, DecompressingReader, Source, detect_encod
 from .envelopes import FIELDS, parse_envelope, try_make_strict
 from .errors import BadRowsError, FileError, FileTooLargeError
 from .exports import SYSTEM_COLUMNS, is_export
+from .file_zones import FileZone
 from .json_values import RawValues, read_json_values
 from .line_protocol import PointBatch, PointReader, is_line_protocol
-from .local_times import ClockChanges, append_offsets
+from .local_times import subtract_offsets
 from .members import Members, RowMembers
 from .nested_fields import EXAMPLE_ROWS, check_requested, has_column, parse_nested_path
-from .options import NOW, ReadOptions, fold_name
+from .options import NOW, ORIGINS_MS, ReadOptions, fold_name
 from .prefetch import prefetch
 from .records import BASE64_OBJECT, FileRecordBatch, make_records, parse_exported_rows, serialize_rows
 from .sizes.checks import check_decoded_size, limit_table
+from .stated_zones import check_stated_zone
 from .tables import ArrowTable, CsvTable, PathTable, SheetTable, TableReader
+from .time_sources import TimeSource, make_column_source, make_composed_source, make_envelope_source, make_pair_source
 from .timestamp_columns import (
+    check_ticks,
     check_time_columns,
     check_times,
-    combine_date_and_time,
     detect_time_column,
     list_requested,
     resolve_column,
@@ -65,9 +67,8 @@ from .type_inference import (
     TextColumn,
     TypedColumn,
     describe_lost_digits,
-    localize_ms,
-    to_milliseconds,
 )
+from .value_formats import COMMA, POINT
 from .year_order import doubt_year_order
 
 # The most distinct JSON member names that are analyzed. A schema allows fewer attributes.
@@ -240,53 +241,16 @@ def _first_rows(table: TableReader) -> Sequence[object]:
     return ()
 
 
-class _WrittenTimes(NamedTuple):
-    """Event times read as UTC, and which of them are wall-clock times without a zone (None: all)."""
-
-    times_ms: Sequence[int | None]
-    is_naive: pa.Array | None
-
-    def utc_ms(self, *, is_local: bool) -> Sequence[int | None]:
-        return localize_ms(self.times_ms, self.is_naive) if is_local else self.times_ms
-
-
-def _compose_times(composed: ComposedTime, cells: CellsByName, row_count: int) -> _WrittenTimes:
-    times_us = composed.parse(composed.list_texts(cells, row_count))
-    return _WrittenTimes(to_milliseconds(times_us), pa.repeat(not composed.has_zone, row_count))
-
-
 def _have_same_times(read_cells: CellReader, one: FileColumn, other: FileColumn) -> bool:
     """Return whether two columns have the same second in every row, so that it does not matter which one is used."""
     for cells in read_cells([one.name, other.name]):
         seconds: list[list[int | None]] = []
         for column in (one, other):
-            with translate_arrow_errors(column.name):
-                times_ms = _read_by_type(cells.columns[column.name], len(cells.rows), column.times_ms)
+            times_ms = make_column_source(column).read_ms(cells.columns, len(cells.rows))
             seconds.append([None if time_ms is None else time_ms // 1_000 for time_ms in times_ms])
         if seconds[0] != seconds[1]:
             return False
     return True
-
-
-def _mark_naive(marks: pa.Array, times: pa.Array, lacks_zone: pa.Array | None) -> pa.Array:
-    """Replace the marks of the rows that have one of these times. None means that all of the times lack a zone."""
-    # A call by name spares the type checker minutes with the overloads of `pc.if_else`.
-    return pc.call_function("if_else", [times.is_valid(), True if lacks_zone is None else lacks_zone, marks])
-
-
-def _clock_change_warnings(pieces: Iterator[_WrittenTimes], locate: Callable[[int], str]) -> list[str]:
-    changes, first_row = ClockChanges(), 0
-    for times_ms, is_naive in pieces:
-        changes.observe(pc.multiply(pa.array(times_ms, pa.int64()), 1_000), is_naive, first_row)
-        first_row += len(times_ms)
-    if not changes.count:
-        return []
-    return [
-        (
-            f"{changes.count:,} event times, the first in {locate(changes.first_row)}, are repeated or skipped by a "
-            "clock change and get the UTC offset from before it: write their offsets in the file to choose another"
-        )
-    ]
 
 
 def _list_lost_digits(file: FileRecords, options: ReadOptions) -> list[str]:
@@ -360,17 +324,25 @@ class TableFile:
         unused = spare - {self.time, self.hours, self.key}
         self._used = [at for at in self._used if names[at] not in unused]
         self.columns = [all_columns[at] for at in self._used]
-        if self._composed:
-            return
-        for column in all_columns:
+        self._zone: FileZone | None = None
+        self._source = _make_event_source(self, self._composed, all_columns)
+        if not self._composed:
+            self._check_time(timed)
+        self._zone = _prepare_zone(self, self._source, options, self._read_cells)
+
+    def _check_time(self, options: ReadOptions) -> None:
+        for column in self._all_columns:
             if column.name == self.time:
                 column.mark_event_time()
-        with blame_rows(all_columns, timed, self._read_cells, self.locate_row):
-            _check_time_column(self, all_columns)
+        with blame_rows(self._all_columns, options, self._read_cells, self.locate_row):
+            _check_time_column(self, self._all_columns, options)
 
     def _make_column(self, name: str, hints: ColumnHints) -> TextColumn | TypedColumn:
         if self._table.is_typed:
             return TypedColumn(name, self.locate_row, hints)
+        if name == self.hours and hints.kind is None:
+            # 10.05.00 would also be a date.
+            return TextColumn(name, self.locate_row, hints, forms=[POINT, COMMA])
         composed = self._composed
         if composed is None or composed.pattern is None or name not in composed.columns:
             return TextColumn(name, self.locate_row, hints)
@@ -405,20 +377,23 @@ class TableFile:
         for batch in prefetch(self._table.batches()):
             rows = self._record_rows(batch)
             selected = batch if len(rows) == batch.num_rows else _take_rows(batch, rows)
-            cells = [_apply_to_column(selected, at, self._all_columns[at].values) for at in self._used]
+            offsets: Mapping[str, pa.Array] = {}
+            if self._zone is not None:
+                numbers = np.asarray(rows, np.int64) + first_row
+                offsets = self._zone.find_offsets(Cells(numbers, self._select(selected, self._zone.columns)))
+            cells = [
+                _apply_to_column(selected, at, partial(column.values, offsets_s=offsets.get(column.name)))
+                for at, column in zip(self._used, self.columns, strict=True)
+            ]
             values = serialize_rows(names, cells, are_scalars=not self._table.is_typed)
             times = None
-            if self._composed:
-                times = self._event_times(selected).utc_ms(is_local=self._options.is_local)
-            elif self.time is not None:
-                clock = self._all_columns[at := by_name[self.time]]
-                if self.hours is not None:
-                    times = self._event_times(selected).utc_ms(is_local=self._options.is_local)
-                elif clock.is_in_ms and self.time in names:
-                    times = cast("Sequence[int | None]", cells[names.index(self.time)])
+            if (source := self._source) is not None:
+                is_among_cells = self._composed is None and source.name in names
+                if is_among_cells and self._all_columns[by_name[source.name]].is_in_ms:
+                    times = cast("Sequence[int | None]", cells[names.index(source.name)])
                 else:
-                    times = _apply_to_column(selected, at, clock.times_ms)
-            if times is not None:
+                    written = source.read_ms(self._select(selected, source.columns), selected.num_rows)
+                    times = subtract_offsets(written, offsets.get(source.name))
                 check_times(times, _make_locator(rows, first_row, self.locate_row), cast("str", self.time))
             if values:
                 yield make_records(values, None if self.key is None else self._keys(selected, by_name[self.key]), times)
@@ -438,9 +413,6 @@ class TableFile:
     def warnings(self) -> Sequence[str]:
         found = [f"{self._blank_count:,} blank rows are skipped"] if self._blank_count else []
         found += _list_lost_digits(self, self._options)
-        if self._options.is_local and self.time is not None:
-            times = (self._event_times(batch) for batch in self._table.batches())
-            found += _clock_change_warnings(times, self.locate_row)
         return found
 
     def _read_cells(self, names: Collection[str]) -> Iterator[Cells]:
@@ -457,17 +429,8 @@ class TableFile:
     def _record_rows(self, batch: pa.RecordBatch) -> pa.Array:
         return _find_filled_rows(batch) if self._skips_blank_rows else pa.array(np.arange(batch.num_rows))
 
-    def _event_times(self, batch: pa.RecordBatch) -> "_WrittenTimes":
-        names = [column.name for column in self._all_columns]
-        if self._composed:
-            cells = {name: [batch.column(names.index(name))] for name in self._composed.columns}
-            return _compose_times(self._composed, cells, batch.num_rows)
-        at = names.index(cast("str", self.time))
-        times_ms = _apply_to_column(batch, at, self._all_columns[at].written_times_ms)
-        if self.hours is not None:
-            at = names.index(self.hours)
-            times_ms = combine_date_and_time(times_ms, _apply_to_column(batch, at, self._all_columns[at].hours_ms))
-        return _WrittenTimes(times_ms, _apply_to_column(batch, at, self._all_columns[at].lacks_zone))
+    def _select(self, batch: pa.RecordBatch, names: Collection[str]) -> CellsByName:
+        return {one.name: [batch.column(at)] for at, one in enumerate(self._all_columns) if one.name in names}
 
     def _keys(self, batch: pa.RecordBatch, at: int) -> Sequence[object]:
         """Return the keys of a batch. Text is used verbatim, so 1.50 and 1.5 are different keys."""
@@ -550,6 +513,8 @@ class JsonFile:
         self.is_timed = True
         members: JsonColumns | None = None
         self._composed: ComposedTime | None = None
+        self._source: TimeSource | None = None
+        self._zone: FileZone | None = None
         self._nested = _NestedColumns(self.locate_row, options)
         for piece in values():
             with blame_values(values, self._check_values):
@@ -574,7 +539,9 @@ class JsonFile:
             self._nested.observe(rows, self.row_count)
             self.row_count += len(rows)
             check_count(self.row_count, options)
-        self._by_name: dict[str, FileColumn] = {}
+        self._choose_times(members, options)
+
+    def _choose_times(self, members: "JsonColumns | None", options: ReadOptions) -> None:
         observed = [*self._nested.columns, *(members.columns if members is not None else ())]
         can_blame = self._convert == self._convert_events
         names = [column.name for column in observed]
@@ -584,21 +551,26 @@ class JsonFile:
             options = replace(options, time=NOW)
         with blame_rows(observed, options, self._read_cells, self.locate_row) if can_blame else nullcontext():
             self._finalize(members, options)
+        if can_blame:
+            self._zone = _prepare_zone(self, self._source, options, self._read_cells)
+        elif self._convert is _envelopes and options.tz is not None:
+            self._zone = FileZone(options, [make_envelope_source()], [], self._read_cells, self.locate_row)
 
     def _finalize(self, members: "JsonColumns | None", options: ReadOptions) -> None:
         self.columns: Sequence[FileColumn] = members.finalize(options) if members is not None else []
         if self._convert == self._convert_events:
             columns = [*self.columns, *self._nested.finalize([column.name for column in self.columns])]
-            self._by_name = {column.name: column for column in columns}
-            names = list(self._by_name)
+            names = list(dict.fromkeys(column.name for column in columns))
             self.key = resolve_column(names, options.key, "key")
             if self._composed:
                 self.time = self._composed.name
+                self._source = make_composed_source(self._composed)
                 return
             clock, self.hours = resolve_time_columns(names, options.time)
             self.time = clock or detect_time_column(self.columns, options, partial(_have_same_times, self._read_cells))
             self.is_timed = self.time is not None
-            _check_time_column(self, columns)
+            self._source = _make_event_source(self, None, columns)
+            _check_time_column(self, columns, options)
 
     def _check_values(self, piece: RawValues | PointBatch) -> None:
         parsed = _parse_objects(piece)
@@ -609,9 +581,12 @@ class JsonFile:
         first = 0
         for piece in self._values():
             rows, _ = _parse_objects(piece)
-            columns = {name: self._nested.select(rows, name).split_by_type(name) for name in names}
-            yield Cells(range(first, first + len(rows)), columns)
+            yield self._select(rows, names, first)
             first += len(rows)
+
+    def _select(self, rows: Sequence[Mapping[str, object]], names: Collection[str], first_row: int = 0) -> Cells:
+        columns = {name: self._nested.select(rows, name).split_by_type(name) for name in names}
+        return Cells(range(first_row, first_row + len(rows)), columns)
 
     def locate_row(self, row: int) -> str:
         first = 0
@@ -622,42 +597,39 @@ class JsonFile:
         return "the last line"
 
     def records(self) -> Iterator[FileRecordBatch]:
+        first_row = 0
         for piece in self._values():
             rows, strict = _parse_objects(piece)
             if rows:
-                batch = self._convert(rows, strict)
+                batch = (
+                    self._convert(rows, strict) if self._zone is None else self._convert_zoned(rows, strict, first_row)
+                )
+                first_row += len(rows)
                 del rows  # Parsed objects take ten times their bytes, and the caller may parse them again.
                 yield batch
 
     def warnings(self) -> Sequence[str]:
-        found = [*self._read_warnings, *_list_lost_digits(self, self._options)]
-        if self._options.is_local and self.time is not None:
-            times = (self._event_times(_parse_objects(piece)[0]) for piece in self._values())
-            found += _clock_change_warnings(times, self.locate_row)
-        return found
+        return [*self._read_warnings, *_list_lost_digits(self, self._options)]
 
-    def _event_times(self, rows: Sequence[Mapping[str, object]]) -> _WrittenTimes:
-        if self._composed:
-            cells = {name: self._nested.select(rows, name).split_by_type(name) for name in self._composed.columns}
-            return _compose_times(self._composed, cells, len(rows))
-        column = self._by_name[cast("str", self.time)]
-        arrays = self._nested.select(rows, column.name).split_by_type(column.name)
-        times_ms = _read_by_type(arrays, len(rows), column.written_times_ms)
-        if self.hours is not None:
-            column, arrays = self._by_name[self.hours], self._nested.select(rows, self.hours).split_by_type(self.hours)
-            times_ms = combine_date_and_time(times_ms, _read_by_type(arrays, len(rows), column.hours_ms))
-        is_naive = pa.repeat(False, len(rows))
-        for array in arrays if self._options.is_local else ():
-            is_naive = _mark_naive(is_naive, array, column.lacks_zone(array))
-        return _WrittenTimes(times_ms, is_naive)
+    def _convert_zoned(self, rows: Sequence[dict[str, object]], piece: RawValues, first_row: int) -> FileRecordBatch:
+        assert self._zone is not None, "The options have no zone."
+        offsets = self._zone.find_offsets(self._select(rows, self._zone.columns, first_row))
+        if self._convert is _envelopes:
+            batch = _envelopes(rows, piece)
+            return batch._replace(times_ms=subtract_offsets(batch.times_ms, offsets["timestamp"]))
+        contents = self._append_offsets(rows, piece.contents, offsets)
+        time_offsets_s = None if self._source is None else offsets[self._source.name]
+        return self._convert_events(rows, piece._replace(contents=contents), time_offsets_s)
 
-    def _with_local_offsets(self, rows: Sequence[Mapping[str, object]], contents: Sequence[bytes]) -> Sequence[bytes]:
-        """Append the local UTC offset to members that are times without a zone. Other members keep their bytes."""
+    def _append_offsets(
+        self, rows: Sequence[Mapping[str, object]], contents: Sequence[bytes], offsets: Mapping[str, pa.Array]
+    ) -> Sequence[bytes]:
+        """Append the UTC offset to members that are times without a zone. Other members keep their bytes."""
         changed: dict[int, dict[str, object]] = {}
         for column in self.columns:
-            if isinstance(column, TypedColumn) and column.has_local_texts:
+            if column.takes_offsets:
                 texts = [row.get(column.name) for row in rows]
-                for at, text in enumerate(column.values(pa.array(texts, pa.string()))):
+                for at, text in enumerate(column.values(pa.array(texts, pa.string()), offsets[column.name])):
                     if text != texts[at]:
                         changed.setdefault(at, {})[column.name] = text
         found = list(contents)
@@ -679,22 +651,21 @@ class JsonFile:
         is_envelope = "value" in row and row.keys() <= FIELDS and (
             isinstance(row["value"], dict | list) or not row.keys() <= {"value", "timestamp"}
         )  # fmt: skip
-        return (
-            partial(_envelopes, with_zone=_with_local_zone if self._options.is_local else str)
-            if is_envelope
-            else self._convert_events
-        )
+        return _envelopes if is_envelope else self._convert_events
 
-    def _convert_events(self, rows: Sequence[dict[str, object]], piece: RawValues) -> FileRecordBatch:
+    def _convert_events(
+        self, rows: Sequence[dict[str, object]], piece: RawValues, offsets_s: pa.Array | None = None
+    ) -> FileRecordBatch:
         """Convert plain events to records. Text is normalized to NFC, as in tables, so that lookalikes are equal."""
         times = None
-        if self.time is not None:
-            times = self._event_times(rows).utc_ms(is_local=self._options.is_local)
-            check_times(times, lambda row: f"line {piece.lines[row]}", self.time)
+        if (source := self._source) is not None:
+            written = source.read_ms(self._select(rows, source.columns).columns, len(rows))
+            times = subtract_offsets(written, offsets_s)
+            check_times(times, lambda row: f"line {piece.lines[row]}", cast("str", self.time))
         keys = None if self.key is None else self._nested.select(rows, self.key).list_keys(self.key)
         if isinstance(rows, PointBatch) and rows.written is not None:
             return make_records(rows.written, keys, times)
-        contents = self._with_local_offsets(rows, piece.contents) if self._options.is_local else piece.contents
+        contents = piece.contents
         is_ascii = all(map(bytes.isascii, contents))
         return make_records(contents if is_ascii else [normalize_nfc(content) for content in contents], keys, times)
 
@@ -811,15 +782,6 @@ def _as_members(rows: Sequence[Mapping[str, object] | None]) -> Members:
     return rows if isinstance(rows, PointBatch) else RowMembers(rows)
 
 
-def _read_by_type(
-    arrays: Sequence[pa.Array], count: int, read_column: Callable[[pa.Array], Sequence[int | None]]
-) -> Sequence[int | None]:
-    found: Sequence[int | None] = read_column(arrays[0]) if arrays else [None] * count
-    for one in arrays[1:]:
-        found = [old if new is None else new for old, new in zip(found, read_column(one), strict=True)]
-    return found
-
-
 def check_count(count: int, options: ReadOptions) -> None:
     """Report the record count to `options.on_count`, and raise FileTooLargeError above `options.rows_max`."""
     if options.on_count is not None:
@@ -885,16 +847,11 @@ def _check_row_oriented(first: Mapping[str, object]) -> None:
         )
 
 
-def _with_local_zone(text: str) -> str:
-    time_ms = parse_timestamp_ms(text)
-    return text if time_ms is None else append_offsets(pa.array([text]), pa.array([time_ms * 1_000]))[0] or text
-
-
-def _envelopes(rows: Sequence[dict[str, object]], piece: RawValues, with_zone: Callable[[str], str]) -> FileRecordBatch:
+def _envelopes(rows: Sequence[dict[str, object]], piece: RawValues) -> FileRecordBatch:
     found = []
     for line, content in zip(*piece, strict=True):
         try:
-            found.append(parse_envelope(content, with_zone))
+            found.append(parse_envelope(content))
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise FileError(str(error), f"line {line}") from error
     return FileRecordBatch(
@@ -996,7 +953,6 @@ def _make_hints(
         is_event_time=is_clock,
         is_mixed=_is_named(name, names, options.mixed),
         unit=options.unit if is_clock else None,
-        is_local=options.is_local,
         dates=options.dates,
         now_s=time.time(),
     )
@@ -1037,14 +993,48 @@ def _check_no_key_or_time(options: ReadOptions) -> None:
         raise FileError("the records already have timestamps: remove the time format")
 
 
-def _check_time_column(file: "TableFile | JsonFile", columns: Sequence[FileColumn]) -> None:
+def _make_event_source(
+    file: FileRecords, composed: ComposedTime | None, columns: Sequence[FileColumn]
+) -> TimeSource | None:
+    named = {column.name: column for column in columns}
+    if composed is not None:
+        return make_composed_source(composed)
+    if file.time is None:
+        return None
+    if file.hours is None:
+        return make_column_source(named[file.time])
+    return make_pair_source(named[file.time], named[file.hours])
+
+
+def _check_time_column(file: FileRecords, columns: Sequence[FileColumn], options: ReadOptions) -> None:
     """Raise FileError unless every record has a valid event time, if the file has a time column."""
     named = {column.name: column for column in columns}
     if file.time is None or not file.row_count:
         return
+    column = named[file.time]
     hours = None if file.hours is None else named[file.hours]
-    check_time_columns(file.locate_row, named[file.time], hours)
-    if hours is not None or named[file.time].may_lack_times:
+    if options.unit is None:
+        check_ticks(column)
+    elif options.time is None:
+        column.declare_unit(options.unit)
+    check_time_columns(file.locate_row, column, hours)
+    if hours is not None or column.may_lack_times or column.unit in ORIGINS_MS:
         # Read all records now, so that an error occurs before the first one is stored.
         for _ in file.records():
             pass
+
+
+def _prepare_zone(
+    file: FileRecords, time: TimeSource | None, options: ReadOptions, read_cells: CellReader
+) -> FileZone | None:
+    """Return the zone that the options give the file's times. Raise FileError if the file needs one and has none."""
+    if not file.row_count:
+        return None
+    if options.tz is None:
+        if time is not None:
+            check_stated_zone(time, file.columns, read_cells)
+        return None
+    sources = [] if time is None else [time]
+    others = [column for column in file.columns if time is None or column.name != time.name]
+    sources += [make_column_source(column) for column in others if column.takes_offsets]
+    return FileZone(options, sources, [column.name for column in file.columns], read_cells, file.locate_row)

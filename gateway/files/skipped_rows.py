@@ -26,7 +26,7 @@ from .options import ReadOptions
 from .reader import FileFormat, FileRecords, JsonFile, check_file, find_conventions, open_table, read_file, scan_table
 from .records import serialize_rows
 from .tables import CsvTable, TableReader
-from .type_inference import ColumnHints, TypedColumn
+from .type_inference import TypedColumn
 
 # Skipping rows can change a column's type and so reveal further bad rows, but rarely more than once.
 SCANS_MAX: Final = 10
@@ -68,7 +68,7 @@ def read_good_rows(
         table = open_table(source, options, form, skips_malformed=True)
         shifted = table.find_shifted_rows() if isinstance(table, CsvTable) else ()
         file, reasons = _scan_until_valid(lambda rows: scan_table(_FilteredTable(table, rows), options, form), shifted)
-        skipped = _extract_table_rows(table, reasons, file, options)
+        skipped = _extract_table_rows(table, reasons, file)
     if skipped.rows and not file.row_count:
         raise FileError(
             f"{skipped.rows[0].reason}; no row would be left without the bad ones", skipped.rows[0].location
@@ -153,9 +153,7 @@ def _extract_values(pieces: Iterable[RawValues], reasons: Mapping[int, str]) -> 
             yield SkippedRow(f"line {line}", reasons[row], b" ".join(content.splitlines()) + b"\n")
 
 
-def _extract_table_rows(
-    table: TableReader, reasons: Mapping[int, str], file: FileRecords, options: ReadOptions
-) -> SkippedRows:
+def _extract_table_rows(table: TableReader, reasons: Mapping[int, str], file: FileRecords) -> SkippedRows:
     """Return the rows of a CSV file as they are written, those of a workbook as CSV, and typed rows as JSON.
 
     A byte order mark lets Excel read the CSV, and overrides the option `encoding` when it is loaded.
@@ -172,14 +170,21 @@ def _extract_table_rows(
         bad = batch.filter(_mark_rows(numbers, first, batch.num_rows))
         first += batch.num_rows
         if table.is_typed:
-            converter = TypedColumn("", str, ColumnHints(is_local=options.is_local))
-            contents += [row + b"\n" for row in serialize_rows(table.names, [*map(converter.values, bad.columns)])]
+            converter = TypedColumn("", str)
+            columns = [converter.values(_keep_wall_clock(cells)) for cells in bad.columns]
+            contents += [row + b"\n" for row in serialize_rows(table.names, columns)]
         else:
             contents += [_format_csv_row(row.values(), separator) for row in bad.to_pylist()]
     rows = [
         SkippedRow(table.locate_row(row), reasons[row], one) for row, one in zip(sorted(reasons), contents, strict=True)
     ]
     return SkippedRows(b"" if table.is_typed else BOM_UTF8 + _format_csv_row(table.names, separator), rows)
+
+
+def _keep_wall_clock(cells: pa.Array) -> pa.Array:
+    """Convert timestamps without a zone to text, so that the option `tz` still applies when they are loaded again."""
+    is_wall_clock = pa.types.is_timestamp(cells.type) and cells.type.tz is None
+    return cells.cast(pa.string()) if is_wall_clock else cells
 
 
 def _format_csv_row(cells: Iterable[str | None], separator: str) -> bytes:

@@ -42,10 +42,44 @@ _QUARTER_WORDS: Final = frozenset(("quarter", "qtr", "q"))
 _MONTH_OR_MINUTE: Final = ("m", "mm")
 _FILLERS: Final = frozenset(("utc", "gmt", "local", "name", "num", "number"))
 _OTHER_CALENDAR_WORDS: Final = frozenset(("week", "julian", "fiscal", "of", "per", *PARTS))
+_HOUR_WORDS: Final = frozenset((
+    "hour", "hr", "hh", "hourending", "hourbeginning", "hourofday", "stunde", "hora", "heure", "ora", "uur",
+))  # fmt: skip
+_CLOCK_WORDS: Final = _HOUR_WORDS | {"time", "hhmm", "hhmmss", "hrmn", "timeofday", "tod", "zeit", "uhrzeit", "tijd"}
+_CLOCK_QUALIFIERS: Final = frozenset((
+    "of", "day", "ending", "beginning", "starting", "start", "begin", "end", "event", "obs", "clock", "mm", "ss", "h",
+    "lst", "est", "cst", "mst", "pst", "edt", "cdt", "mdt", "pdt", "cet", "cest", *_FILLERS,
+))  # fmt: skip
+# With one of these words, an hour is a duration or a class of hours.
+_OTHER_HOUR_WORDS: Final = frozenset(("per", "rush", "peak", "happy", "is", "last", "avg", "max", "min", "total"))
+_UNIT_NOTE: Final = re.compile(r"\(.*\)|\[.*\]")
+
+
+def is_time_of_day_name(name: str, date_name: str = "") -> bool:
+    """Return whether a name, such as `Hour Ending` or `HHMM`, stands for the time of day of a column with dates.
+
+    `order_time` does so only beside `order_date`, because `response_time` would be a duration.
+    """
+    ignored = (_CLOCK_QUALIFIERS | set(split_words(date_name))) - _CLOCK_WORDS
+    words = [word for word in split_words(_UNIT_NOTE.sub("", name)) if word not in ignored]
+    if words and _CLOCK_WORDS.issuperset(words):
+        return True
+    return words[-1:] in (["hour"], ["hhmm"]) and _OTHER_HOUR_WORDS.isdisjoint(words)
+
+
+def has_hour_word(name: str) -> bool:
+    """Return whether a small number in a column with this name is an hour. In a column `time`, 15 may be 00:15."""
+    words = split_words(name)
+    return not _HOUR_WORDS.isdisjoint(words) and {"mm", "hhmm"}.isdisjoint(words)
+
+
+def has_clock_word(name: str) -> bool:
+    """Return whether `is_time_of_day_name` could be true beside some column with dates."""
+    return not _CLOCK_WORDS.isdisjoint(split_words(name))
 
 
 def is_usual_time_name(name: str) -> bool:
-    words = _split_words(name)
+    words = split_words(name)
     if any(_OTHER_STEM.search(word) for word in words):
         return False
     return fold_name(name) in TIME_NAMES or any(word in _TIME_WORDS or _TIME_STEM.search(word) for word in words)
@@ -57,7 +91,7 @@ def may_name_time(name: str) -> bool:
 
 
 def is_week_or_quarter(name: str) -> bool:
-    return not (_WEEK_WORDS | _QUARTER_WORDS).isdisjoint(_split_words(name))
+    return not (_WEEK_WORDS | _QUARTER_WORDS).isdisjoint(split_words(name))
 
 
 def has_finer_column(others: Sequence[str], *, has_month: bool) -> bool:
@@ -65,7 +99,7 @@ def has_finer_column(others: Sequence[str], *, has_month: bool) -> bool:
     finer = {"day", "julian", *_SPELLINGS[DAY_OF_YEAR], *_WEEK_WORDS}
     if not has_month:
         finer |= {"month", *_QUARTER_WORDS}
-    return any(not finer.isdisjoint(_split_words(name)) for name in others)
+    return any(not finer.isdisjoint(split_words(name)) for name in others)
 
 
 def match_parts(names: Sequence[str]) -> list[str] | None:
@@ -123,7 +157,7 @@ def _find_leading_parts(names: Sequence[str], parts: Sequence[str]) -> list[str]
 
 
 def find_part(name: str) -> str | None:
-    words = [word for word in _split_words(name) if word not in _FILLERS]
+    words = [word for word in split_words(name) if word not in _FILLERS]
     if part := _PART_BY_SPELLING.get("".join(words)):
         return part
     if part := _PART_BY_SUFFIX.get("".join(words[-3:])):
@@ -133,5 +167,5 @@ def find_part(name: str) -> str | None:
     return words[-1] if is_prefixed else None
 
 
-def _split_words(name: str) -> list[str]:
+def split_words(name: str) -> list[str]:
     return [word.lower() for word in _WORD.findall(name)]

@@ -13,8 +13,8 @@ from store.model.schema import AttributeType
 
 from .errors import FileError
 from .nested_fields import has_column
-from .options import NOW, ReadOptions, fold_name
-from .time_names import TIME_NAMES, is_usual_time_name
+from .options import NOW, ORIGINS_MS, UNITS, ReadOptions, fold_name
+from .time_names import TIME_NAMES, find_part, is_time_of_day_name, is_usual_time_name
 from .type_inference import FileColumn
 
 # A column with one of these names is likely to be the event time, even if only another column has times as text.
@@ -22,6 +22,8 @@ _RIVAL_NAMES: Final = frozenset(("time", "timestamp", "ts"))
 # Spreadsheets count days from the end of 1899. These are the years 1970 and 2100.
 DAYS_FIRST: Final = 25_569.0
 DAYS_LAST: Final = 73_051.0
+_YEAR_2001_NS: Final = 978_307_200 * 10**9
+_YEAR_2100_MS: Final = 4_102_444_800_000
 
 
 def resolve_column(names: Sequence[str], requested: str | None, option: str) -> str | None:
@@ -70,7 +72,8 @@ def detect_time_column(
     """Detect the event time column, or return None if there is none.
 
     Raise FileError if there are several candidates, if a column named like a time has other values, or if the column
-    has only dates and another has times of day. `agree` returns whether two columns have the same times.
+    has only dates and another has times of day or is named like that. `agree` returns whether two columns have the same
+    times.
     """
     if options.time == NOW:
         return None
@@ -89,13 +92,54 @@ def detect_time_column(
     (time_column,) = found
     rivals = [one.name for one in _list_rivals(time_column, columns) if not agree(one, time_column)]
     choices = [("time", name) for name in (*rivals, time_column.name)]
-    if time_column.has_only_dates and (hours := [column.name for column in columns if _has_hours(column)]):
-        pairs = [("time", f"{quote_name(time_column.name)},{quote_name(name)}") for name in hours[:5]]
-        cause = f"this column has only dates, and there are times of day in {', '.join(hours[:5])}"
-        raise FileError(cause, None, time_column.name, [*pairs, *choices])
+    if time_column.has_only_dates:
+        _check_no_time_of_day(time_column, columns, choices)
     if rivals:
         raise FileError(f"both {rivals[0]} and {time_column.name} could be the event time", None, None, choices)
     return time_column.name
+
+
+def _check_no_time_of_day(dates: FileColumn, columns: Sequence[FileColumn], choices: Sequence[tuple[str, str]]) -> None:
+    others = [column for column in columns if column is not dates]
+    found = [column for column in others if _has_hours(column) or _is_named_like_hours(column, dates)][:5]
+    if not found:
+        return
+    names = [column.name for column in columns]
+    minutes = [name for name in names if find_part(name) == "minute" and fold_name(name) != "min"]
+    remedies: list[tuple[str, str]] = []
+    for column in found:
+        if column.has_hours:
+            finer = minutes[:1] if find_part(column.name) == "hour" else []
+            remedies.append(("time", ",".join(map(quote_name, [dates.name, column.name, *finer]))))
+    listed = ", ".join(column.name for column in found)
+    if remedies:
+        cause = f"this column has only dates, and there are times of day in {listed}"
+    else:
+        cause = (
+            f"this column has only dates, and {listed} may have the time of day: either name both as the time and give"
+            " a time format, or choose the date alone"
+        )
+    raise FileError(cause, None, dates.name, [*remedies, *choices])
+
+
+def _is_named_like_hours(column: FileColumn, dates: FileColumn) -> bool:
+    """Return whether a column may have the time of day of the dates. Words such as Lunch are none."""
+    has_digits = any(map(str.isdecimal, column.sample or ""))
+    is_whole_time = column.has_times and not column.has_hours
+    return has_digits and not is_whole_time and is_time_of_day_name(column.name, dates.name)
+
+
+def check_ticks(column: FileColumn) -> None:
+    """Raise FileError if the column's numbers would be nanoseconds before 2001, as today's ticks and FILETIMEs are."""
+    least = column.least_number
+    if column.unit != "ns" or least is None or least >= _YEAR_2001_NS:
+        return
+    units = [unit for unit, origin_ms in ORIGINS_MS.items() if 0 <= least / UNITS[unit] + origin_ms < _YEAR_2100_MS]
+    year = datetime.fromtimestamp(least / 1e9, UTC).year
+    cause = (
+        f"as nanoseconds since 1970, these numbers begin in {year}, but .NET ticks and FILETIMEs also have 18 digits"
+    )
+    raise FileError(cause, None, column.name, [("unit", unit) for unit in (*units, "ns")])
 
 
 def _list_rivals(found: FileColumn, columns: Sequence[FileColumn]) -> list[FileColumn]:

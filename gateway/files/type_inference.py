@@ -41,8 +41,9 @@ from store.model.timestamps import parse_timestamp_ms
 from .arrow_facts import add_cells, add_number_texts, add_time_texts
 from .calendar_digits import DAY_WIDTH, DigitSurvey, parse_digits
 from .errors import FileError
-from .local_times import append_offsets, lacks_zone, local_to_utc, localize_times
-from .options import DAY_FIRST, UNITS, YEAR_FIRST
+from .local_times import append_offsets, lacks_zone, localize_times, subtract_offsets
+from .options import DAY_FIRST, ORIGINS_MS, TICKS, UNITS, YEAR_FIRST
+from .times_of_day import SpellingSurvey
 from .value_formats import (
     NULL_STRINGS,
     POINT,
@@ -141,6 +142,20 @@ class FileColumn(Protocol):
     @property
     def unit(self) -> str | None: ...
     @property
+    def least_number(self) -> float | None:
+        """The smallest number, if the column has a `unit`."""
+        ...
+
+    def declare_unit(self, unit: str) -> None:
+        """Set the unit of a detected event time column. It has no effect unless the column has numbers."""
+        ...
+
+    @property
+    def takes_offsets(self) -> bool:
+        """Whether `values` returns times, which depend on the UTC offsets that it gets."""
+        ...
+
+    @property
     def mismatches(self) -> Mismatches | None:
         """The values that do not fit the type, which only a mixed column can have."""
         ...
@@ -180,13 +195,12 @@ class FileColumn(Protocol):
         ...
 
     def finalize(self, conventions: Mapping[str, str]) -> None: ...
-    def values(self, cells: pa.Array) -> Sequence[object]:
-        """Convert cells to the values that the event's JSON will contain."""
+    def values(self, cells: pa.Array, offsets_s: pa.Array | None = None) -> Sequence[object]:
+        """Convert cells to the values that the event's JSON will contain, with the UTC offsets of wall-clock times."""
         ...
 
-    def times_ms(self, cells: pa.Array) -> Sequence[int | None]: ...
-    def written_times_ms(self, cells: pa.Array) -> Sequence[int | None]:
-        """Like `times_ms`, but a time without a zone is in UTC whatever the options say."""
+    def times_ms(self, cells: pa.Array) -> Sequence[int | None]:
+        """Convert cells to epoch milliseconds. A time without a zone is read as if it were in UTC."""
         ...
 
     def lacks_zone(self, cells: pa.Array) -> pa.Array | None:
@@ -228,6 +242,10 @@ class NumberStats:
             self.digits.observe(np.asarray(doubles.drop_null()))
         if self.has_point and self.is_integral:
             self.is_integral = bool(pc.all(pc.equal(doubles, pc.floor(doubles))).as_py())
+
+    def declare_unit(self, unit: str) -> None:
+        self.declared_unit = unit
+        self.digits = DigitSurvey()
 
     @property
     def is_long(self) -> bool:
@@ -288,7 +306,7 @@ class ColumnHints:
 
     `kind` is the type from the topic's schema or the user's options. `is_event_time` marks the event time column, and
     `unit` is then the unit of its numbers. If `is_mixed`, a value that does not fit the type is kept unchanged.
-    `is_local` and `dates` are as in `ReadOptions`, and `now_s` is the epoch time. If `has_own_unit`, the topic reads
+    `dates` is as in `ReadOptions`, and `now_s` is the epoch time. If `has_own_unit`, the topic reads
     the column's numbers in another unit than milliseconds, so numbers are stored unchanged, and times as text. If
     `is_number_text`, the attribute is a string that holds numbers, which are stored in the spelling that SQL casts.
     If `may_widen`, a `long` also takes fractions.
@@ -301,7 +319,6 @@ class ColumnHints:
     is_event_time: bool = False
     is_mixed: bool = False
     unit: str | None = None
-    is_local: bool = False
     dates: str | None = None
     now_s: float = 0.0
 
@@ -339,7 +356,6 @@ class TextColumn:
         self._declared = _TIMESTAMP if hints.is_event_time and (hints.kind is None or self._is_text) else hints.kind
         self._may_widen = hints.may_widen
         self._is_mixed = hints.is_mixed
-        self._is_local = hints.is_local
         kinds = tuple(ValueKind) if self._declared is None else _KINDS[self._declared]
         if forms is None and (hints.unit is not None or hints.is_number_text):
             kinds = (ValueKind.NUMBER,)
@@ -357,6 +373,7 @@ class TextColumn:
         self._ambiguous: dict[str, tuple[int, str]] = {}
         self.sample: str | None = None
         self._has_hours = True
+        self._spellings = SpellingSurvey(name)
         self._now_s = hints.now_s
         # The dates as read with a leading year, for as long as that fits all cells and no order is specified.
         self._year_first = DateSteps() if hints.dates is None else None
@@ -369,6 +386,7 @@ class TextColumn:
         if self._rules_out_times(cells):
             self._candidates, self._has_hours = [], False
         self._has_hours = self._has_hours and parse_times_of_day(cells).null_count == cells.null_count
+        self._spellings.observe(cells)
         self._observe_year_first(cells)
         parsed: dict[str, pa.Array] = {}
         for candidate in self._candidates:
@@ -486,6 +504,10 @@ class TextColumn:
                 remedies = [(option, candidate.form.value) for candidate in clean]
                 remedies += self._suggest_year_first()
                 raise FileError(f"{text!r} is ambiguous", self._locate(row), self.name, remedies)
+        if chosen.form.kind is ValueKind.UNIT and self._declared is None and self._spellings.has_spelling:
+            # In 9 AM, the letters are no unit.
+            self.kind = AttributeType.STRING
+            return
         if chosen.form.kind is ValueKind.UNIT:
             remedies = [] if self._declared else [("text", self.name)]
             raise FileError("each number has a unit next to it: remove the units", self._locate(0), self.name, remedies)
@@ -525,7 +547,7 @@ class TextColumn:
 
     @property
     def has_hours(self) -> bool:
-        return self._has_hours and self.sample is not None
+        return self._spellings.has_spelling or (self._has_hours and self.sample is not None)
 
     @property
     def has_colons(self) -> bool:
@@ -536,6 +558,20 @@ class TextColumn:
         chosen = self._chosen
         is_number = chosen is not None and chosen.form.kind is ValueKind.NUMBER and not chosen.numbers.are_days
         return chosen.numbers.unit if chosen is not None and is_number else None
+
+    @property
+    def least_number(self) -> float | None:
+        return None if self._chosen is None or self.unit is None else self._chosen.numbers.least
+
+    def declare_unit(self, unit: str) -> None:
+        if self._chosen is not None and self._chosen.form.kind is ValueKind.NUMBER:
+            self._chosen.numbers.declare_unit(unit)
+
+    @property
+    def takes_offsets(self) -> bool:
+        if self._chosen is None or self._is_text or not self.has_times:
+            return False
+        return self._chosen.form.kind is ValueKind.TIME or self.kind is _TIMESTAMP
 
     @property
     def mismatches(self) -> Mismatches | None:
@@ -623,22 +659,22 @@ class TextColumn:
         is_null_word = pc.is_in(pc.utf8_lower(cells), value_set=NULL_STRINGS)
         return cast("pa.Array", pc.or_(self._parse(form, cells).is_valid(), is_null_word))
 
-    def values(self, cells: pa.Array) -> Sequence[object]:
+    def values(self, cells: pa.Array, offsets_s: pa.Array | None = None) -> Sequence[object]:
         if self._number_form is not None:
             return pc.coalesce(self._number_form.read(cells), _clear_null_strings(cells)).to_pylist()
-        found = self._read(cells)
+        found = self._read(cells, offsets_s)
         if self._chosen is None or not self._chosen.miss_count or self._is_text:
             return found
         texts = _clear_null_strings(cells)
         return [text if value is None else value for value, text in zip(found, texts.to_pylist(), strict=True)]
 
-    def _read(self, cells: pa.Array) -> Sequence[object]:
+    def _read(self, cells: pa.Array, offsets_s: pa.Array | None) -> Sequence[object]:
         if (chosen := self._chosen) is None or self._is_text:
             return cells.to_pylist()
         if chosen.has_digits_below_ms:
-            return self._write_precise_times(chosen, cells)
+            return self._write_precise_times(chosen, cells, offsets_s)
         if chosen.form.kind is ValueKind.TIME:
-            times_ms = self.times_ms(cells)
+            times_ms = subtract_offsets(self.times_ms(cells), offsets_s)
             return format_timestamps(pa.array(times_ms, pa.timestamp("ms"))) if self._has_own_unit else times_ms
         found = self._parse(chosen.form, cells)
         if self._has_own_unit and self.kind is _TIMESTAMP:
@@ -647,18 +683,18 @@ class TextColumn:
             case AttributeType.LONG:
                 return parse_integers(found)
             case AttributeType.TIMESTAMP:
-                return self.times_ms(cells)
+                return subtract_offsets(self.times_ms(cells), offsets_s)
             case AttributeType.DOUBLE:
                 return found.cast(pa.float64()).to_pylist()
             case _:
                 return found.to_pylist()
 
-    def _write_precise_times(self, chosen: _Candidate, cells: pa.Array) -> Sequence[object]:
+    def _write_precise_times(self, chosen: _Candidate, cells: pa.Array, offsets_s: pa.Array | None) -> Sequence[object]:
         """Return times with all their digits. A text that an attribute cannot parse is rewritten in RFC 3339."""
         times_us = chosen.form.read(cells)
-        if self._is_local:
-            times_us = local_to_utc(times_us, lacks_zone(cells))
-        written = cast("list[str | None]", self.zoned_texts(cells))
+        if offsets_s is not None:
+            times_us = pc.subtract(times_us, pc.multiply(pc.fill_null(offsets_s, 0), 1_000_000))
+        written = append_offsets(cells, offsets_s)
         texts: list[str | None] = []
         for text, time_us in zip(written, times_us.to_pylist(), strict=True):
             if text is None or time_us is None:
@@ -670,19 +706,10 @@ class TextColumn:
                 texts.append(f"{np.datetime64(time_us, 'us')}{nanoseconds[1] if nanoseconds else ''}+00:00")
         return texts
 
-    def zoned_texts(self, cells: pa.Array) -> Sequence[object]:
-        """Return the texts of times, with the local UTC offset where the options ask for it."""
-        assert self._chosen is not None, f"Column {self.name} has no times."
-        return append_offsets(cells, self._chosen.form.read(cells)) if self._is_local else cells.to_pylist()
+    def lacks_zone(self, cells: pa.Array) -> pa.Array | None:
+        return lacks_zone(cells) if self.unit in {None, TICKS} else pa.repeat(False, len(cells))
 
     def times_ms(self, cells: pa.Array) -> Sequence[int | None]:
-        times_ms = self.written_times_ms(cells)
-        return localize_ms(times_ms, self.lacks_zone(cells)) if self._is_local else times_ms
-
-    def lacks_zone(self, cells: pa.Array) -> pa.Array | None:
-        return lacks_zone(cells) if self.unit is None else pa.repeat(False, len(cells))
-
-    def written_times_ms(self, cells: pa.Array) -> Sequence[int | None]:
         assert self._chosen is not None, f"Column {self.name} has no times."
         found = self._parse(self._chosen.form, cells)
         if self._chosen.form.kind is ValueKind.TIME:
@@ -690,6 +717,8 @@ class TextColumn:
         return to_epoch_ms(found, self._chosen.numbers, self.name)
 
     def hours_ms(self, cells: pa.Array) -> Sequence[int | None]:
+        if self._spellings.has_spelling:
+            return to_milliseconds(self._spellings.parse(cells))
         return to_milliseconds(parse_times_of_day(cells))
 
 
@@ -719,18 +748,18 @@ class TypedColumn:
         self._is_event_time = hints.is_event_time
         self._may_widen = hints.may_widen
         self._is_mixed = hints.is_mixed
-        self._is_local = hints.is_local
         self._numbers = hints.new_numbers()
         text_hints = ColumnHints(
             is_event_time=hints.is_event_time,
             unit=hints.unit,
-            is_local=hints.is_local,
             dates=hints.dates,
             now_s=hints.now_s,
         )
         # Digits in quotes are epoch times only if the user has named the column as the event time.
         number_forms = [POINT] if hints.is_event_time else []
-        self._texts = TextColumn(name, locate, text_hints, forms=[*number_forms, *get_time_formats(hints.dates)])
+        forms = [*number_forms, *get_time_formats(hints.dates)]
+        self._texts = TextColumn(name, locate, text_hints, forms=forms)
+        self._spellings = SpellingSurvey(name)
         self._first_rows: dict[AttributeType | None, int] = {}
         # The facts of the strings for as long as all of them may be quantities.
         may_be_quantity = may_quote_numbers and hints.kind is None and not has_label_name(FieldPath((name,)))
@@ -764,6 +793,9 @@ class TypedColumn:
             kind = _DOUBLE
         self._first_rows.setdefault(kind, first_row + pc.index(cells.is_valid(), True).as_py())
         add_cells(self.facts, cells)
+        if kind not in {_LONG, _DOUBLE, AttributeType.STRING}:
+            self._spellings.rule_out()
+        self._spellings.observe(cells)
         if kind in {_LONG, _DOUBLE}:
             self._numbers.observe(cells)
             self._has_gap |= pa.types.is_floating(cells.type) and bool(pc.any(pc.is_nan(cells)).as_py())
@@ -873,6 +905,19 @@ class TypedColumn:
         return self._numbers.unit if is_number else None
 
     @property
+    def least_number(self) -> float | None:
+        if set(self._first_rows) == {AttributeType.STRING}:
+            return self._texts.least_number
+        return None if self.unit is None else self._numbers.least
+
+    def declare_unit(self, unit: str) -> None:
+        self._numbers.declare_unit(unit)
+
+    @property
+    def takes_offsets(self) -> bool:
+        return set(self._first_rows) == {_TIMESTAMP} or self._has_time_texts
+
+    @property
     def mismatches(self) -> Mismatches | None:
         return None
 
@@ -890,6 +935,8 @@ class TypedColumn:
 
     @property
     def has_hours(self) -> bool:
+        if self._spellings.has_spelling:
+            return True
         return self._has_time_type or (set(self._first_rows) == {AttributeType.STRING} and self._texts.has_hours)
 
     @property
@@ -904,25 +951,27 @@ class TypedColumn:
         return False
 
     @property
-    def has_local_texts(self) -> bool:
-        """Whether its texts need the local UTC offset, because a timestamp attribute would read them as UTC."""
+    def _has_time_texts(self) -> bool:
+        """Whether a timestamp attribute will read its texts, which takes those without an offset for UTC."""
         is_time = self.kind is _TIMESTAMP and self._declared is not AttributeType.STRING
-        return self._is_local and is_time and self._texts.has_times
+        return is_time and self._texts.has_times
 
-    def values(self, cells: pa.Array) -> Sequence[object]:
+    def values(self, cells: pa.Array, offsets_s: pa.Array | None = None) -> Sequence[object]:
         """Return the values as `insert` stores them, except that a string attribute always gets text."""
         cells = _decode_cells(cells)
         is_text = self._declared is AttributeType.STRING
         if pa.types.is_timestamp(cells.type):
-            return format_timestamps(localize_times(cells) if self._is_local else cells)
-        if pa.types.is_date(cells.type) and self._is_local and not is_text:
-            return format_timestamps(localize_times(cells.cast(pa.timestamp("ms"))))
+            return format_timestamps(localize_times(cells, offsets_s))
+        if pa.types.is_date(cells.type) and offsets_s is not None and not is_text:
+            return format_timestamps(localize_times(cells.cast(pa.timestamp("ms")), offsets_s))
         if pa.types.is_date(cells.type) or (is_text and to_attribute_type(cells.type) is not None):
             return cells.cast(pa.string()).to_pylist()
         if pa.types.is_duration(cells.type):
             durations = cells.cast(pa.duration("us"), safe=False).to_pylist()
             return [None if one is None else str(one) for one in durations] if is_text else durations
-        return self._texts.zoned_texts(cells.cast(pa.string())) if self.has_local_texts else cells.to_pylist()
+        if offsets_s is not None and self._has_time_texts:
+            return append_offsets(cells.cast(pa.string()), offsets_s)
+        return cells.to_pylist()
 
     def keys(self, cells: pa.Array) -> Sequence[object]:
         """Convert cells to keys. 5 and 5.0 give the same key, because pandas writes 5.0 if any value is missing."""
@@ -931,26 +980,22 @@ class TypedColumn:
             return self.values(cells)
         return [_number_to_key(number) for number in cells.to_pylist()]
 
-    def times_ms(self, cells: pa.Array) -> Sequence[int | None]:
-        times_ms = self.written_times_ms(cells)
-        return localize_ms(times_ms, self.lacks_zone(cells)) if self._is_local else times_ms
-
     def lacks_zone(self, cells: pa.Array) -> pa.Array | None:
         cells = _decode_cells(cells)
         kind = to_attribute_type(cells.type)
         if kind is AttributeType.STRING:
             return self._texts.lacks_zone(cells.cast(pa.string()))
         is_zoned = pa.types.is_timestamp(cells.type) and cells.type.tz is not None
-        is_epoch = kind in {_LONG, _DOUBLE} and self._numbers.calendar_width is None
+        is_epoch = kind in {_LONG, _DOUBLE} and self._numbers.unit not in {None, TICKS}
         return pa.repeat(False, len(cells)) if is_zoned or is_epoch else None
 
-    def written_times_ms(self, cells: pa.Array) -> Sequence[int | None]:
+    def times_ms(self, cells: pa.Array) -> Sequence[int | None]:
         cells = _decode_cells(cells)
         match to_attribute_type(cells.type):
             case AttributeType.TIMESTAMP:
                 return to_milliseconds(_to_microseconds(cells))
             case AttributeType.STRING:
-                return self._texts.written_times_ms(cells.cast(pa.string()))
+                return self._texts.times_ms(cells.cast(pa.string()))
             case _:
                 return to_epoch_ms(cells, self._numbers, self.name)
 
@@ -958,6 +1003,8 @@ class TypedColumn:
         cells = _decode_cells(cells)
         if pa.types.is_time(cells.type):
             return to_milliseconds(cells.cast(pa.time64("us"), safe=False).cast(pa.int64()))
+        if self._spellings.has_spelling:
+            return to_milliseconds(self._spellings.parse(cells))
         return self._texts.hours_ms(cells.cast(pa.string()))
 
 
@@ -1065,11 +1112,6 @@ def _is_out_of_range(numbers: pa.Array) -> pa.Array:
     return cast("pa.Array", pc.or_(pc.is_inf(doubles), is_lost))
 
 
-def localize_ms(wall_ms: Sequence[int | None], is_naive: pa.Array | None) -> Sequence[int | None]:
-    """Convert wall-clock times of this machine to UTC."""
-    return to_milliseconds(local_to_utc(pc.multiply(pa.array(wall_ms, pa.int64()), 1_000), is_naive))
-
-
 def parse_integers(texts: pa.Array) -> Sequence[object]:
     """Parse integers that are written as `12`, `12.0` or `1.2e1`."""
     with suppress(pa.ArrowInvalid):
@@ -1123,8 +1165,9 @@ def to_epoch_ms(found: pa.Array, numbers: NumberStats, name: str) -> Sequence[in
             None,
             name,
         )
+    origin_ms = ORIGINS_MS.get(numbers.unit or "", 0)
     if not numbers.has_point and divisor >= 1:
-        exact = found.cast(pa.int64())
-        return cast("Sequence[int | None]", pc.divide(exact, int(divisor)).to_pylist())
-    doubles = pc.divide(found.cast(pa.float64()), divisor)
+        exact = pc.divide(found.cast(pa.int64()), int(divisor))
+        return cast("Sequence[int | None]", pc.add(exact, origin_ms).to_pylist())
+    doubles = pc.add(pc.divide(found.cast(pa.float64()), divisor), float(origin_ms))
     return cast("Sequence[int | None]", pc.round(doubles).cast(pa.int64(), safe=False).to_pylist())

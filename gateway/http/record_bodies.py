@@ -27,7 +27,17 @@ from store.model.schema import Schema
 
 from ..files.envelopes import FIELDS, parse_envelope, try_make_strict
 from ..files.errors import FileError, FileTooLargeError
-from ..files.options import DAY_FIRST, MONTH_FIRST, UNITS, YEAR_FIRST, ReadOptions, list_stored_types, required_types
+from ..files.options import (
+    AFTER,
+    BEFORE,
+    DAY_FIRST,
+    MONTH_FIRST,
+    UNITS,
+    YEAR_FIRST,
+    ReadOptions,
+    list_stored_types,
+    required_types,
+)
 from ..files.records import FileRecordBatch
 from ..files.sizes.budget import SizeBudget
 from ..files.sizes.json_text import check_json_text
@@ -79,8 +89,15 @@ FILE_MEDIA_TYPES: Final = (
     "application/octet-stream",
 )
 """The best-known media type of each supported format, as listed in the OpenAPI document."""
-FILE_CHOICES: Final = {"decimal": (".", ","), "dates": (DAY_FIRST, MONTH_FIRST, YEAR_FIRST), "unit": tuple(UNITS)}
-FILE_PARAMETERS: Final = frozenset(("time", "time_format", "key", "text", "mixed", "unit", "decimal", "dates", "sheet"))
+FILE_CHOICES: Final = {
+    "decimal": (".", ","),
+    "dates": (DAY_FIRST, MONTH_FIRST, YEAR_FIRST),
+    "unit": tuple(UNITS),
+    "clock_change": (BEFORE, AFTER),
+}
+FILE_PARAMETERS: Final = frozenset(
+    ("time", "time_format", "tz", "clock_change", "key", "text", "mixed", "unit", "decimal", "dates", "sheet")
+)
 RECORDS_NAMES: Final = FILE_PARAMETERS | {"rows", "ack", "positions"}
 _ROWS = re.compile(r"(\d{1,9})-(\d{1,9})", re.ASCII)
 
@@ -165,6 +182,8 @@ def file_options(given: Mapping[str, str]) -> ReadOptions:
     return ReadOptions(
         time=given.get("time"),
         time_format=given.get("time_format"),
+        tz=_restore_plus(given.get("tz")),
+        clock_change=given.get("clock_change"),
         key=given.get("key"),
         text=_parse_column_names(given.get("text", "")),
         mixed=_parse_column_names(given.get("mixed", "")),
@@ -173,6 +192,13 @@ def file_options(given: Mapping[str, str]) -> ReadOptions:
         dates=given.get("dates"),
         sheet=given.get("sheet"),
     )
+
+
+def _restore_plus(zone: str | None) -> str | None:
+    """Restore the sign of an offset such as +02:00, which becomes a space unless it is escaped in the URL."""
+    if not zone:
+        return None
+    return re.sub(r"^(UTC|GMT|) (?=\d)", r"\1+", zone)
 
 
 def _parse_column_names(text: str) -> frozenset[str]:
@@ -191,8 +217,6 @@ def read_file_parameters(parameters: QueryParams, known: AbstractSet[str]) -> di
             )
         if text not in FILE_CHOICES.get(name, (text,)):
             raise HttpError(400, f"{name}: {text!r} must be one of {', '.join(map(repr, FILE_CHOICES[name]))}.")
-    if "unit" in found and "time" not in found:
-        raise HttpError(400, "unit requires the time parameter.")
     return found
 
 
@@ -251,6 +275,8 @@ def parse_records(
                     raise HttpError(
                         400, "These records already have keys and timestamps. Omit the time and key parameters."
                     )
+                if spec.options.tz:
+                    raise HttpError(400, "tz applies only to files. Write the offset into each timestamp instead.")
                 return found
             spec = replace(spec, options=replace(spec.options, encoding=None))
         return _read_file(body, spec, limits, on_warnings)

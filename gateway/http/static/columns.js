@@ -8,14 +8,17 @@ import { formatTimestamp } from "./time.js";
 import { pluralize } from "./format.js";
 
 const TYPES = [["long", "long"], ["double", "double"], ["string", "string"], ["boolean", "boolean"], ["timestamp", "timestamp"], ["", "not an attribute"]];
-const UNITS = [["", "detect automatically"], ["s", "seconds"], ["ms", "milliseconds"], ["us", "microseconds"], ["ns", "nanoseconds"]];
-const UNIT_NAMES = { s: "seconds", ms: "milliseconds", us: "microseconds", ns: "nanoseconds" };
+const UNITS = [["", "detect automatically"], ["s", "seconds"], ["ms", "milliseconds"], ["us", "microseconds"], ["ns", "nanoseconds"], ["ticks", ".NET ticks"], ["filetime", "Windows FILETIME"]];
+const UNIT_NAMES = Object.fromEntries(UNITS);
 const SUMMED = new Set(["long", "double"]), RULER = 22;
 
 const OPTION_LABELS = {
   text: () => "read the column as text", mixed: () => "keep these values as text, with no numeric value", encoding: (value) => `read it as ${value}`,
   decimal: (value) => (value === "." ? "1.5 is one and a half" : "1,5 is one and a half"), dates: (value) => `the ${value.split("-")[0]} comes first`,
   time_format: (value) => `read the time as ${value}`,
+  tz: (value) => `use ${value} as time zone`,
+  clock_change: (value) => `use the offset from ${value} the clock change`,
+  unit: (value) => `read the numbers as ${UNIT_NAMES[value]}`,
   sheet: (value) => `use the sheet ${value}`, time: (value) => (value === "now" ? "use the current time as event time" : `use ${value} as event time`),
 };
 
@@ -60,7 +63,7 @@ export function renderColumns(preview, choices, topic, update) {
       make("td", {}, ambiguitiesFor(column).length ? [more(column), renderAmbiguities(ambiguitiesFor(column), choices.answer)] : renderMismatch(column)))))));
 }
 
-/** Render the controls that select the time column, its unit and the key column. */
+/** Render the controls that select the time column, its unit, its time zone and the key column. */
 export function renderRoles(preview, choices, update) {
   if (preview.is_timed && !preview.time) return make("p.quiet", {}, "These records already have keys and timestamps.");
   const names = preview.columns.map((column) => [column.name, column.name]), times = preview.columns.filter((column) => column.has_times).map((column) => [column.name, column.name]);
@@ -73,9 +76,14 @@ export function renderRoles(preview, choices, update) {
     element.querySelector("select").dataset.key = key;
     return element;
   };
+  const zone = make("input", {
+    type: "text", "data-key": "tz", value: choices.tz, placeholder: "UTC", title: "A name such as Europe/Berlin, an offset such as -05:00, or a column",
+    onchange: () => update({ tz: zone.value.trim(), clock_change: "" }),
+  });
   return make("div.line", {},
     pick("time column", "time", [...(time ? [] : [["", "choose"]]), ...both, ...composed, ...times, ["now", "time of loading"]], time, (value) => update({ time: value, time_format: "", unit: "" })),
-    Boolean(preview.unit || choices.unit) && pick("time unit", "unit", UNITS, choices.unit, (unit) => update({ unit, time: choices.time || preview.time })),
+    Boolean(preview.unit || choices.unit) && pick("time unit", "unit", UNITS, choices.unit, (unit) => update({ unit })),
+    make("label.choice", {}, "time zone of the file", zone),
     pick("key", "key", [["", "none"], ...names], choices.key, (key) => update({ key })));
 }
 
@@ -92,7 +100,7 @@ export function renderTimes({ times }, width) {
 /** Return the API parameters that describe how to read the file. */
 export function toFileParams(preview, choices) {
   const list = (names) => [...names].map(quoteName).join();
-  return { time: choices.time, time_format: choices.time_format, key: choices.key, unit: choices.time ? choices.unit : "", text: list(choices.text), mixed: list(choices.mixed), decimal: choices.decimal, dates: choices.dates, sheet: choices.sheet };
+  return { time: choices.time, time_format: choices.time_format, tz: choices.tz, clock_change: choices.clock_change, key: choices.key, unit: choices.unit, text: list(choices.text), mixed: list(choices.mixed), decimal: choices.decimal, dates: choices.dates, sheet: choices.sheet };
 }
 
 export const describeFile = (preview, isPart) => `${isPart ? "the first " : ""}${pluralize(preview.records, "record")}, ${pluralize(preview.columns.length, "column")}, ${preview.format === "table" ? "CSV" : preview.format}${isPart ? `; the rest of the file is validated before anything is stored` : ""}`;

@@ -31,7 +31,7 @@ addEventListener("drop", (event) => {
   acceptFile(event.dataTransfer.files[0]);
 });
 
-const emptyChoices = (resolve) => ({ time: "", time_format: "", key: "", unit: "", decimal: "", dates: "", sheet: "", text: new Set(), mixed: new Set(), types: {}, aggregates: new Set(), answer: resolve });
+const emptyChoices = (resolve) => ({ time: "", time_format: "", tz: "", clock_change: "", key: "", unit: "", decimal: "", dates: "", sheet: "", text: new Set(), mixed: new Set(), types: {}, aggregates: new Set(), answer: resolve });
 
 /** Open the screen. Its state is retained, so that an upload continues while another screen is shown. */
 export function open({ own }) {

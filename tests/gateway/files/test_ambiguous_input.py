@@ -10,6 +10,7 @@ import pytest
 from gateway.files import line_protocol
 from gateway.files import reader as reading
 from gateway.files.errors import FileError
+from gateway.files.local_times import MachineZone
 from gateway.files.options import ReadOptions
 from gateway.files.parts import find_first_part
 from gateway.files.reader import FileFormat, read_file
@@ -19,7 +20,6 @@ from tests.gateway.files.test_reader import T0, arrow, get_column_types, parquet
 
 HOUR_MS = 3_600_000
 SUMMER_MS = T0 + 181 * 24 * HOUR_MS  # 2026-07-05T09:30:00Z
-LOCAL = ReadOptions(is_local=True)
 
 
 @pytest.fixture
@@ -71,12 +71,12 @@ def lines(*rows):
     ids=range(16),
 )
 def test_local_applies_to_times_without_a_zone_and_to_no_others(content):
-    assert read_times(content, LOCAL) == [T0, SUMMER_MS]
+    assert read_times(content, ReadOptions(tz=MachineZone())) == [T0, SUMMER_MS]
 
 
 @pytest.mark.usefixtures("berlin")
 def test_local_applies_to_the_sum_of_a_date_and_a_time_of_day():
-    options = ReadOptions(is_local=True, time="day,hour")
+    options = ReadOptions(tz=MachineZone(), time="day,hour")
     expected = [parse_timestamp_ms("2026-03-29T10:00Z"), parse_timestamp_ms("2026-03-29T12:00Z")]
     assert read_times(b"day,hour\n2026-03-29,12:00\n2026-03-29,12:00Z\n", options) == expected
     rows = lines({"day": "2026-03-29", "hour": "12:00"}, {"day": "2026-03-29", "hour": "12:00Z"})
@@ -85,7 +85,7 @@ def test_local_applies_to_the_sum_of_a_date_and_a_time_of_day():
 
 @pytest.mark.usefixtures("berlin")
 def test_local_applies_to_the_values_of_timestamp_attributes_but_not_to_text():
-    options = ReadOptions(is_local=True, time="now", types={"label": AttributeType.STRING})
+    options = ReadOptions(tz=MachineZone(), time="now", types={"label": AttributeType.STRING})
     text = "2026-01-05 10:30:00.000001"
     csv = f"due,fine,label\n2026-01-05 10:30,{text},{text}\n".encode()
     assert read_values(csv, options) == [{"due": T0, "fine": f"{text}+01:00", "label": text}]
@@ -96,15 +96,6 @@ def test_local_applies_to_the_values_of_timestamp_attributes_but_not_to_text():
     assert read_values(arrow(table), options) == [
         {"due": "2026-01-05T09:30:00.000001+00:00", "day": "2026-01-04T23:00:00+00:00"}
     ]
-
-
-@pytest.mark.usefixtures("berlin")
-def test_local_times_at_a_clock_change_are_counted_in_a_warning():
-    content = column("2025-10-26 01:30", "2025-10-26 02:30", "2025-10-26 02:30+01:00", "2026-03-29 02:30")
-    assert read_times(content, LOCAL)[1] == parse_timestamp_ms("2025-10-26T00:30Z")
-    (warning,) = read_file(content, LOCAL).warnings()
-    assert warning.startswith("2 event times, the first in line 3,")
-    assert read_file(content).warnings() == []
 
 
 @pytest.mark.parametrize(

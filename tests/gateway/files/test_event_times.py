@@ -9,6 +9,7 @@ import pyarrow as pa
 import pytest
 
 from gateway.files.errors import UNKNOWN_VALUE, BadRowsError, FileError
+from gateway.files.local_times import MachineZone
 from gateway.files.options import ReadOptions
 from gateway.files.preview import preview
 from gateway.files.reader import FileFormat, check_year_order, read_file
@@ -68,7 +69,6 @@ def test_text_column_with_a_usual_name_wins_over_an_epoch_column(name):
 
 def test_columns_with_the_same_times_need_no_option():
     assert read_times(f"ts,day\n{ms(2026, 1, 5) // 1000},2026-01-05\n".encode()) == [ms(2026, 1, 5)]
-    assert read_times(b"time,day\n12.5,2026-01-05\n") == [ms(2026, 1, 5)]
 
 
 LEADING_YEAR_PATTERNS = ["%y/%m/%d", "%y-%m-%d 00:00:00", "%y.%m.%d", "%y-%b-%d"]
@@ -158,8 +158,8 @@ def test_composed_times_are_local_unless_they_have_an_offset(monkeypatch):
     with monkeypatch.context() as patch:
         patch.setenv("TZ", "Europe/Berlin")
         time.tzset()
-        parts = read_times(b"y,m,d,h,min\n2026,1,5,10,30\n", ReadOptions(time="y,m,d,h,min", is_local=True))
-        zoned = read_times(column("2026005 0930Z"), ReadOptions(time_format="%Y%j %H%M%z", is_local=True))
+        parts = read_times(b"y,m,d,h,min\n2026,1,5,10,30\n", ReadOptions(time="y,m,d,h,min", tz=MachineZone()))
+        zoned = read_times(column("2026005 0930Z"), ReadOptions(time_format="%Y%j %H%M%z", tz=MachineZone()))
     time.tzset()
     assert parts == zoned == [T0]
 
@@ -181,16 +181,16 @@ def test_composed_times_are_local_unless_they_have_an_offset(monkeypatch):
         (lines({"date": 202001}), None, "%Y%m", ms(2020, 1, 1)),
         (b"Date,Time\n081109,203615\n", None, "%y%m%d %H%M%S", ms(2008, 11, 9, 20, 36, 15)),
         (b"Date,Time\n081109,203615\n", "Date,Time", "%y%m%d %H%M%S", ms(2008, 11, 9, 20, 36, 15)),
-        (b"date,hour\n2026-01-05,9\n", "date,hour", "%Y-%m-%d %H", ms(2026, 1, 5, 9)),
-        (b"date,hhmm\n2026-01-05,130\n", "date,hhmm", "%Y-%m-%d %H%M", ms(2026, 1, 5, 1, 30)),
+        (b"date,slot\n2026-01-05,9\n", "date,slot", "%Y-%m-%d %H", ms(2026, 1, 5, 9)),
+        (b"date,dep\n2026-01-05,130\n", "date,dep", "%Y-%m-%d %H%M", ms(2026, 1, 5, 1, 30)),
         (b"jahr,monat,tag\n2026,1,5\n", "jahr,monat,tag", "%Y %m %d", ms(2026, 1, 5)),
         (
-            parquet(pa.table({"Date": pa.array([ms(2026, 1, 5)], pa.timestamp("ms")), "Hour": [9]})),
-            "Date,Hour",
+            parquet(pa.table({"Date": pa.array([ms(2026, 1, 5)], pa.timestamp("ms")), "Slot": [9]})),
+            "Date,Slot",
             "%Y-%m-%d %H",
             T0 - 1_800_000,
         ),
-        (b"Date,Hour\n2026-01-05,24\n", "Date,Hour", "%Y-%m-%d %H", ms(2026, 1, 6)),
+        (b"Date,Slot\n2026-01-05,24\n", "Date,Slot", "%Y-%m-%d %H", ms(2026, 1, 6)),
         (b"year,month,day,time\n2026,1,5,9:30\n", None, "year,month,day,time", T0),
     ],
 )

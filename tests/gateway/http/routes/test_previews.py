@@ -139,7 +139,7 @@ def test_parquet_is_previewed_as_a_whole() -> None:
     ("params", "fragment"),
     [
         ({"form": "csv"}, "Unknown parameter 'form'"),
-        ({"unit": "s"}, "unit requires the time"),
+        ({"clock_change": "s"}, "before"),
         ({"unit": "h", "time": "at"}, "unit: 'h' must be one of 'ns', 'us', 'ms', 's'"),
         ({"text_numbers": "yes"}, "true or false"),
         ({"schema": "[1]"}, "schema: "),
