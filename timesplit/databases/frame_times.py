@@ -7,7 +7,7 @@ timestamps, dates, RFC 3339 text or epoch milliseconds. Any other choice of `loa
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -16,9 +16,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from gateway.files.arrow_cells import normalize_cells, translate_arrow_errors
+from gateway.files.bad_rows import Cells
 from gateway.files.errors import FileError
 from gateway.files.options import NOW, ReadOptions, fold_name
+from gateway.files.stated_zones import check_stated_zone
 from gateway.files.time_names import TIME_NAMES, find_part_columns, may_name_time
+from gateway.files.time_sources import make_column_source
 from gateway.files.timestamp_columns import detect_time_column
 from gateway.files.type_inference import ColumnHints, FileColumn, TypedColumn, to_attribute_type
 from store.model.fields import AttributeType
@@ -52,10 +55,11 @@ def choose_time_column(table: pa.Table, index: str | None) -> str | None:
         name = detect_time_column(columns, ReadOptions(), partial(_have_same_times, table))
         if name is None:
             _check_untimed(table, columns)
-        else:
-            _check_usable(name, usable)
+            return None
+        _check_usable(name, usable)
     except FileError as error:
         raise InvalidArgumentError(_explain(error, usable)) from error
+    _check_zone(table, name, columns)
     return name
 
 
@@ -113,6 +117,23 @@ def _is_usable(column: FileColumn) -> bool:
 def _check_usable(name: str, usable: Sequence[str]) -> None:
     if name not in usable:
         raise FileError("the times are not timestamps, RFC 3339 text or epoch milliseconds", None, name)
+
+
+def _check_zone(table: pa.Table, name: str, columns: Sequence[FileColumn]) -> None:
+    """Raise InvalidArgumentError if the times have no zone, and the table states one other than UTC elsewhere."""
+    chosen = next(column for column in columns if column.name == name)
+    try:
+        check_stated_zone(make_column_source(chosen), columns, partial(_read_cells, table))
+    except FileError as error:
+        raise InvalidArgumentError(
+            f"Cannot take the event time from {name!r}: {error.cause}. Give the times their zone, for example with"
+            f" tz_localize in pandas. If they are in UTC, pass time={name!r}."
+        ) from error
+
+
+def _read_cells(table: pa.Table, names: Collection[str]) -> Iterator[Cells]:
+    for batch in table.select([*names]).to_batches():
+        yield Cells(range(batch.num_rows), {name: [normalize_cells(batch.column(name))] for name in names})
 
 
 def _have_same_times(table: pa.Table, one: FileColumn, other: FileColumn) -> bool:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 
-from store.model.time_arguments import EPOCH_SECONDS_RANGE
+from store.model.time_numbers import EPOCH_SECONDS_RANGE
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -16,7 +16,7 @@ from gateway.files.nested_fields import EXAMPLE_ROWS, explain_missing, parse_nes
 from query.time_json import format_timestamps
 from store.encoding.float32 import widen_float32_column
 from store.model.field_paths import FieldPath
-from store.model.time_arguments import EPOCH_SECONDS_RANGE
+from store.model.time_numbers import EPOCH_SECONDS_RANGE
 
 from ..errors import InvalidArgumentError
 from .index_levels import reset_index, reset_named_levels

@@ -97,11 +97,12 @@ def test_a_table_gives_the_records_of_its_parquet_file(database, columns):
         ({"date": DAYS, "clock": [time(9), time(10)]}, "clock.*to_datetime.*time='date'"),
         ({"date": ["2026-01-05"] * 2, "time": ["09:30", "10:30"]}, "to_datetime"),
         ({"date": ["05/01/2026", "06/01/2026"]}, "column date.*to_datetime"),
+        ({"date": DAYS, "hour": [9, 10]}, "hour.*to_datetime"),
         ({"time": [0.0, 0.1]}, "column time"),
         ({"at": pd.to_datetime([T0, None], unit="ms")}, "row 1.*'at'"),
         ({"born": [date(1999, 1, 1), date(1960, 1, 1)]}, "row 1.*'born'"),
     ],
-    ids=range(9),
+    ids=range(10),
 )
 def test_a_table_that_load_rejects_is_rejected_with_the_choices(database, columns, facts):
     frame = pd.DataFrame(columns)
@@ -177,6 +178,23 @@ def test_whole_records_keep_their_times(database):
     assert insert(database, events) == insert(database, events.to_pylist()) == [(T0, b"k", {"n": 1})]
     with pytest.raises(InvalidArgumentError, match="time='now'"):
         insert(database, events, time="now")
+
+
+def test_first_rows_at_midnight_do_not_make_a_column_one_of_dates(database):
+    texts = ["2026-01-05 00:00:00"] * 1_500 + ["2026-01-05 09:30:00"] * 10
+    rows = insert(database, pl.DataFrame({"at": texts, "clock": [text[11:] for text in texts]}))
+    assert list_times(rows)[-1] == T0
+
+
+@pytest.mark.parametrize("form", ["pandas", "polars"])
+@pytest.mark.parametrize("zones", [["Asia/Tokyo"] * 2, pd.Categorical(["Asia/Tokyo"] * 2), [9, 9]], ids=range(3))
+def test_times_without_the_zone_that_a_column_states_are_rejected(database, form, zones):
+    frame = pd.DataFrame({"at": TIMES, "timezone": zones})
+    with pytest.raises(InvalidArgumentError, match=r"timezone.*tz_localize.*time='at'"):
+        insert(database, FORMS[form](frame))
+    assert list_times(insert(database, FORMS[form](frame), time="at"))[0] == T0
+    zoned = frame.assign(at=TIMES.tz_localize("Asia/Tokyo"))
+    assert list_times(insert(database, FORMS[form](zoned)))[0] == T0 - 9 * 3_600_000
 
 
 def test_a_stream_without_rows_needs_no_choice(database):
