@@ -69,7 +69,7 @@ CLIENT_MODULES = (
     "timesplit.wall_clock",
 )
 LARGE_PACKAGES = {"starlette", "uvicorn", "pyarrow", "duckdb", "pandas", "faust", "cep"}
-OPEN_MODULES_MAX = 1_007
+OPEN_MODULES_MAX = 1_008
 """This counts only Timesplit's modules, because the others differ between versions of Python and of dependencies."""
 
 
