@@ -1,6 +1,5 @@
 """Parses record envelopes: `{"value": …, "key": …, "timestamp": …, "partition": …, "headers": …}`."""
 
-from collections.abc import Callable
 from typing import Annotated, Final, Literal, cast
 
 import msgspec
@@ -36,11 +35,10 @@ FIELDS: Final = frozenset(RecordEnvelope.__struct_fields__) - {"value_format"}
 _DECODER = msgspec.json.Decoder(RecordEnvelope)
 
 
-def parse_envelope(content: bytes | msgspec.Raw, with_zone: Callable[[str], str] = str) -> NewRecord:
+def parse_envelope(content: bytes | msgspec.Raw) -> NewRecord:
     """Parse a JSON envelope into a record.
 
-    `with_zone` adds a zone to a timestamp that has none; by default such a timestamp is in UTC. Raises:
-    msgspec.DecodeError, UnicodeDecodeError, RecursionError, ValueError.
+    A timestamp without a zone is in UTC. Raises: msgspec.DecodeError, UnicodeDecodeError, RecursionError, ValueError.
     """
     try:
         envelope = _DECODER.decode(content)
@@ -54,9 +52,7 @@ def parse_envelope(content: bytes | msgspec.Raw, with_zone: Callable[[str], str]
     return NewRecord(
         value=None if value == NULL else value if envelope.value_format == "json" else _unquote(value),
         key=None if envelope.key is None else envelope.key.encode(),
-        timestamp_ms=_parse_timestamp_ms(
-            with_zone(envelope.timestamp) if isinstance(envelope.timestamp, str) else envelope.timestamp
-        ),
+        timestamp_ms=_parse_timestamp_ms(envelope.timestamp),
         partition=envelope.partition,
         headers=tuple((name, None if text is None else text.encode()) for name, text in envelope.headers.items()),
     )

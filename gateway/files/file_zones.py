@@ -112,7 +112,7 @@ class FileZone:
         (texts,) = ComposedTime([self._zone]).list_texts(cells.columns, count)
         encoded = pc.fill_null(texts, "").take(naive_places).dictionary_encode()
         codes = np.asarray(encoded.indices)
-        for code, text in enumerate(encoded.dictionary.to_pylist()):
+        for code, text in enumerate(map(str, encoded.dictionary.to_pylist())):
             places = naive_places[codes == code]
             if (zone := parse_zone_cell(text)) is None:
                 problem = f"{text[:60]!r} is not a time zone such as Europe/Berlin or an offset such as -05:00"

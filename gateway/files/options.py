@@ -32,6 +32,7 @@ class ReadOptions:
     - `text`: columns that are read as strings, whatever they look like.
     - `mixed`: columns in which a value that does not fit the column's type is kept unchanged.
     - `unit`: the unit of numeric timestamps.
+    - `is_unit_known`: the format rules out ticks and FILETIMEs.
     - `tz`: the zone of times that have none, instead of UTC, or the column with the zone of each row.
     - `clock_change`: `BEFORE` or `AFTER`, for the offset of times that a clock change skips, and of repeated times that
       the order of the rows does not decide.
@@ -56,6 +57,7 @@ class ReadOptions:
     dates: str | None = None
     sheet: str | None = None
     unit: str | None = None
+    is_unit_known: bool = False
     tz: str | tzinfo | None = None
     clock_change: str | None = None
     has_more: bool = False

@@ -173,7 +173,8 @@ def read_file(
             return JsonFile(partial(read_json_values, source, options, warnings.update), options, warnings)
         case FileFormat.POINTS:
             try:
-                return JsonFile(PointReader(source, options).read, options)
+                # Line protocol defines its unit, so 18 digits are not in doubt.
+                return JsonFile(PointReader(source, options).read, replace(options, is_unit_known=True))
             except BadRowsError as error:  # Points cannot be skipped.
                 raise FileError(error.problem, error.location, error.column, error.remedies) from error
         case _:
@@ -1013,9 +1014,9 @@ def _check_time_column(file: FileRecords, columns: Sequence[FileColumn], options
         return
     column = named[file.time]
     hours = None if file.hours is None else named[file.hours]
-    if options.unit is None:
+    if options.unit is None and not options.is_unit_known:
         check_ticks(column)
-    elif options.time is None:
+    if options.unit is not None and options.time is None:
         column.declare_unit(options.unit)
     check_time_columns(file.locate_row, column, hours)
     if hours is not None or column.may_lack_times or column.unit in ORIGINS_MS:

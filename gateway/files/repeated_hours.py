@@ -62,8 +62,8 @@ class RowOrder:
         is_kept[:-1] |= is_repeated[1:]
         is_kept[[0, -1]] = True
         own_lengths_ms = np.where(is_near, own_lengths_ms, 0)
-        columns = (rows, wall_ms, own_starts_ms, own_lengths_ms)
-        self._pieces.append(_NearRows(*(column[is_kept] for column in columns), is_repeated[is_kept]))
+        columns = (rows, wall_ms, own_starts_ms, own_lengths_ms, is_repeated)
+        self._pieces.append(_NearRows._make(column[is_kept] for column in columns))
         self.kept_count += int(is_kept.sum())
 
     def _observe_disorder(self, wall_ms: Int64Array, is_repeated: NDArray[np.bool_]) -> None:
@@ -100,7 +100,7 @@ class RowOrder:
         return bool(self._pieces[-1].is_repeated[-1])
 
     def _join_pieces(self) -> _NearRows:
-        return _NearRows(*map(np.concatenate, zip(*self._pieces, strict=True)))  # pyright: ignore[reportArgumentType] - each field keeps its type
+        return _NearRows._make(map(np.concatenate, zip(*self._pieces, strict=True)))
 
     def _decide(self, near: _NearRows, first: int, end: int) -> Run:
         rows, wall_ms = near.rows[first:end], near.wall_ms[first:end]
@@ -156,6 +156,6 @@ def _list_hourly_neighbours(near: _NearRows, first: int, end: int, direction: in
     groups: list[Int64Array] = []
     for places, expected_ms in ((above, near.wall_ms[first] - step_ms), (below, near.wall_ms[first] + step_ms)):
         if len(places):
-            is_in_hour = np.abs(near.wall_ms[places] - expected_ms) <= JITTER_MS
+            is_in_hour: NDArray[np.bool_] = np.abs(near.wall_ms[places] - expected_ms) <= JITTER_MS
             groups.append(near.rows[places[np.logical_and.accumulate(is_in_hour)]])
     return groups

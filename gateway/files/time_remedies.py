@@ -14,7 +14,15 @@ import pyarrow.compute as pc
 
 from .composed_times import ComposedTime, drop_midnight
 from .options import YEAR_FIRST
-from .time_names import find_part, find_part_columns, has_finer_column, is_week_or_quarter, match_parts, may_name_time
+from .time_names import (
+    find_part,
+    find_part_columns,
+    has_finer_column,
+    is_time_of_day_name,
+    is_week_or_quarter,
+    match_parts,
+    may_name_time,
+)
 from .type_inference import FileColumn
 from .value_formats import YEAR
 
@@ -60,8 +68,20 @@ def suggest_for_untimed(columns: Sequence[FileColumn]) -> list[dict[str, str]]:
             remedies = suggest_formats([column.name], [pa.array([column.sample])])
             patterns = [value for option, value in remedies if option == "time_format"]
             if patterns := [pattern for pattern in patterns if not _drops_column(pattern, others)]:
-                return [{"time": column.name, "time_format": pattern} for pattern in patterns]
+                return _suggest_with_hours(column, columns, patterns)
     return []
+
+
+def _suggest_with_hours(
+    dates: FileColumn, columns: Sequence[FileColumn], patterns: Sequence[str]
+) -> list[dict[str, str]]:
+    """Return the options for these patterns of a column, which also read the time of day if another column has it."""
+    hours = [one for one in columns if one is not dates and one.sample and is_time_of_day_name(one.name, dates.name)]
+    if not hours or not ComposedTime([dates.name], patterns[0]).has_only_dates:
+        return [{"time": dates.name, "time_format": pattern} for pattern in patterns]
+    pair = ComposedTime([dates.name, hours[0].name])
+    remedies = suggest_formats(pair.columns, [pa.array([dates.sample]), pa.array([hours[0].sample])])
+    return [{"time": pair.name, "time_format": value} for option, value in remedies if option == "time_format"]
 
 
 def _drops_column(pattern: str, others: Sequence[str]) -> bool:

@@ -79,6 +79,8 @@ def detect_time_column(
         return None
     found = [column for column in columns if column.kind is AttributeType.TIMESTAMP and column.has_times]
     found = found or [column for column in columns if fold_name(column.name) in TIME_NAMES and column.has_times]
+    # The time of day 10.05.00 would also be a date.
+    found = [column for column in found if not column.has_hours] or found
     if len(found) > 1:
         raise FileError(
             f"{len(found)} columns could be the event time", None, None, [("time", column.name) for column in found[:5]]

@@ -68,6 +68,7 @@ def test_a_file_is_previewed_corrected_and_loaded(loading: Page, node: NodeProce
             "2026-01-01",
             marks=pytest.mark.evidence,
         ),
+        ("zoned", "time (UTC-2),n\n2026-01-04 22:00,1\n2026-01-05 22:00,1\n", "use -02:00 as time zone", "2026-01-05"),
         ("logs", "time,n\n17/06/09,1\n17/06/10,1\n", "the year comes first", "2017-06-09"),
     ],
 )

@@ -4,9 +4,12 @@ import pyarrow as pa
 import pytest
 
 from gateway.files.options import ReadOptions
+from gateway.files.reader import read_file
+from gateway.files.time_remedies import suggest_for_untimed
 from tests.gateway.files.test_ambiguous_input import column, lines, read_times
 from tests.gateway.files.test_reader import T0, parquet
 from tests.gateway.files.test_time_zones import HOUR_MS, catch
+from tests.support.workbooks import workbook
 
 MIDNIGHT_MS = T0 - 19 * HOUR_MS // 2
 TICKS = 639_032_022_000_000_000
@@ -16,7 +19,8 @@ FILETIME = 134_120_790_000_000_000
 def write_formats(name, cells, date_name="date"):
     rows = [{date_name: "2026-01-05", name: cell} for cell in cells]
     text = "".join(f"2026-01-05;{cell}\n" for cell in cells)
-    return f"{date_name};{name}\n{text}".encode(), lines(*rows), parquet(pa.Table.from_pylist(rows))
+    sheet = workbook({"hours": [[date_name, name], *(list(row.values()) for row in rows)]})
+    return f"{date_name};{name}\n{text}".encode(), lines(*rows), parquet(pa.Table.from_pylist(rows)), sheet
 
 
 @pytest.mark.parametrize(
@@ -31,13 +35,16 @@ def write_formats(name, cells, date_name="date"):
         ("HHMM", [15, 930], [0.25, 9.5]),
         ("time", [1500, 93000], [0.25, 9.5]),
         ("Time", ["09.00.00", "18.30.00"], [9, 18.5]),
+        ("Time", ["10.06.00", "11.12.00"], [10.1, 11.2]),
         ("Heure", ["9h30", "18h00"], [9.5, 18]),
     ],
 )
 def test_dates_beside_a_time_of_day_need_a_choice_and_both_choices_work(name, cells, hours):
     for content in write_formats(name, cells):
         (_, both), (_, alone) = catch(content).remedies
-        assert read_times(content, ReadOptions(time=both, tz="UTC")) == [MIDNIGHT_MS + one * HOUR_MS for one in hours]
+        assert read_times(content, ReadOptions(time=both, tz="UTC")) == [
+            MIDNIGHT_MS + round(one * HOUR_MS) for one in hours
+        ]
         assert read_times(content, ReadOptions(time=alone)) == [MIDNIGHT_MS] * 2
 
 
@@ -70,6 +77,9 @@ def test_a_pattern_of_dates_does_not_drop_the_hours():
     assert list(catch(content, ReadOptions(time_format="%Y_%m_%d")).remedies) == [("time", "day")]
     options = ReadOptions(time="day,hour", time_format="%Y_%m_%d %H")
     assert read_times(content, options) == [MIDNIGHT_MS + 9 * HOUR_MS]
+    untimed = content.replace(b"day", b"order_date")
+    suggested, *_ = suggest_for_untimed(read_file(untimed).columns)
+    assert read_times(untimed, ReadOptions(**suggested)) == [MIDNIGHT_MS + 9 * HOUR_MS]
 
 
 @pytest.mark.parametrize(("number", "unit"), [(TICKS, "ticks"), (FILETIME, "filetime")])
@@ -79,6 +89,10 @@ def test_eighteen_digits_before_2001_need_a_unit(number, unit, time):
         assert list(catch(content, ReadOptions(time=time)).remedies) == [("unit", unit), ("unit", "ns")]
         assert read_times(content, ReadOptions(time=time, unit=unit)) == [T0]
         assert read_times(content, ReadOptions(time=time, unit="ns")) == [number // 10**6]
+
+
+def test_line_protocol_has_nanoseconds_also_before_2001():
+    assert read_times(b"air,room=a v=1 900000000000000000\n") == [900_000_000_000]
 
 
 def test_a_zone_applies_to_ticks_but_not_to_a_filetime():

@@ -17,6 +17,7 @@ from gateway.files.reader import FileFormat, read_file
 from gateway.files.skipped_rows import read_good_rows
 from tests.gateway.files.test_ambiguous_input import column, lines, read_times, read_values
 from tests.gateway.files.test_reader import T0, parquet
+from tests.support.workbooks import workbook
 
 HOUR_MS = 3_600_000
 DENVER = ReadOptions(tz="America/Denver")
@@ -73,6 +74,7 @@ def test_the_order_of_the_rows_restores_the_instants_that_zoneinfo_has_written(s
         (write_csv(events, zone), None),
         (lines(*rows), None),
         (parquet(pa.table({"time": walls, "device": devices})), None),
+        (workbook({"meters": [["time", "device"], *zip(walls, devices, strict=True)]}), None),
         (f"date,time,device\n{pairs}".encode(), "date,time"),
     ])  # fmt: skip
     assert read_times(content, ReadOptions(tz=zone, time=time)) == [to_ms(time) for time, _ in events]
@@ -116,6 +118,7 @@ def test_stored_values_and_envelopes_agree_with_the_event_times():
     values = read_values(lines(*({"time": text} for text in texts)), DENVER)
     assert [to_ms(datetime.fromisoformat(value["time"])) for value in values] == expected
     assert read_times(lines(*({"value": {}, "timestamp": text} for text in texts)), DENVER) == expected
+    assert read_times(lines({"value": {}, "timestamp": str(T0)}), DENVER) == [T0]
 
 
 def test_devices_may_disagree_by_seconds():

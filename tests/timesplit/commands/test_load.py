@@ -117,6 +117,14 @@ def test_a_suggested_option_works_as_printed(node: NodeProcess, timesplit: Run, 
     assert events(node, "shifts", "_ts", "n") == [{"_ts": 1_767_605_400_000, "n": 1}]
 
 
+def test_a_stated_offset_loads_as_suggested(node: NodeProcess, timesplit: Run, tmp_path: Path) -> None:
+    path = tmp_path / "logger.csv"
+    path.write_text('"Date Time, GMT-05:00",n\n2026-01-05 04:30,1\n')
+    assert "--tz -05:00 or --tz UTC" in timesplit("load", "logger", path, "--create").err
+    assert timesplit("load", "logger", path, "--create", "--tz", "-05:00").code == 0
+    assert events(node, "logger", "_ts") == [{"_ts": 1_767_605_400_000}]
+
+
 def test_times_in_parts_or_in_a_pattern_load_as_suggested(node: NodeProcess, timesplit: Run, tmp_path: Path) -> None:
     path = tmp_path / "air.csv"
     path.write_text("year,month,day,hour,n\n2026,1,5,9,1\n")

@@ -185,3 +185,8 @@ def test_members_around_the_rows_are_named_in_a_warning() -> None:
     assert "'id', 'customer'" in found["warnings"][0]
     enclosed = preview(b"[" + document + b"]").json()
     assert (enclosed["records"], enclosed["warnings"]) == (1, [])
+
+
+@pytest.mark.parametrize("zone", ["+02:00", " 02:00", "UTC 2", "Europe/Athens"])
+def test_a_zone_applies_even_if_its_plus_sign_was_not_escaped(zone: str) -> None:
+    assert preview(b"time,n\n2026-01-05 11:30,1\n", tz=zone).json()["times"]["first"] == 1_767_605_400_000
