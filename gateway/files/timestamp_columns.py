@@ -148,7 +148,8 @@ def _list_rivals(found: FileColumn, columns: Sequence[FileColumn]) -> list[FileC
     """Return the columns, such as one with epoch times, whose names make them at least as likely as the one found."""
     if not found.has_only_dates and is_usual_time_name(found.name):
         return []
-    return [one for one in columns if one is not found and one.has_times and fold_name(one.name) in _RIVAL_NAMES]
+    others = [one for one in columns if one is not found and one.has_times and not one.has_hours]
+    return [one for one in others if fold_name(one.name) in _RIVAL_NAMES]
 
 
 def _has_hours(column: FileColumn) -> bool:
