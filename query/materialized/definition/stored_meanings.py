@@ -14,6 +14,7 @@ from store.errors import InvalidQueryError
 from store.model.events import TimeRange
 
 from ...sql.passes.draft import Draft
+from ...sql.passes.header_members import remove_header_objects
 from ...sql.passes.json_subscripts import check_subscripts
 from ...sql.passes.local_times import resolve_zone_names
 from ...sql.passes.numeric_text import keep_fractions, reject_rounded_text
@@ -76,6 +77,8 @@ def _reads_json(definition: ViewDefinition) -> bool:
 
 def _check_escapes(draft: Draft) -> None:
     """Raise InvalidQueryError for a cast that release 0.3 left to DuckDB (docs/decisions/0137)."""
+    # The expansion of `_headers->>'name'` has such casts too, but it decodes their escapes itself.
+    remove_header_objects(draft)
     if convert_record_texts(draft) and has_text_conversion(draft.parser.format_sql(draft.connection, draft.tree)):
         raise InvalidQueryError(
             r"It casts a key, a value or a header to text with escapes, so that 'Köln' becomes 'K\xC3\xB6ln'."

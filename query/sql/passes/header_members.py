@@ -9,9 +9,18 @@ import re
 from functools import partial
 from typing import Final
 
-from ..syntax.expressions import get_string, replace_expressions, wrap
+from ..syntax.constant_times import get_arguments
+from ..syntax.expressions import (
+    get_function,
+    get_string,
+    make_cast,
+    make_string,
+    replace_expressions,
+    replace_node,
+    wrap,
+)
 from ..syntax.json_arguments import list_member_operands, make_receiver_an_argument
-from ..syntax.syntax_tree import Json, get_bare_name, get_node, get_nodes, get_root
+from ..syntax.syntax_tree import Json, get_bare_name, get_node, get_nodes, get_root, walk
 from .draft import Draft
 
 _NO_MEMBER: Final = r"^\[?'?(?:\$(?:\[|\.\.|$)|/?-?\d+(?:[],/]|$)|$)"
@@ -58,6 +67,27 @@ def list_header_documents(draft: Draft) -> list[Json]:
     """Return the uses of a record's list of headers from which a member is read."""
     values = [_find_value(document, draft) for document, _ in _list_member_reads(draft)]
     return [value for value in values if value and any(origin.stored for origin in draft.binding.list_origins(value))]
+
+
+def remove_header_objects(draft: Draft) -> None:
+    """Replace what `read_header_members` has written into a template by empty objects, to examine the rest of it."""
+    objects = [node for node in draft.binding.expressions if _is_header_object(node)]
+    for node in objects:
+        replace_node(node, make_cast(make_string("{}"), "JSON"))
+    if objects:
+        draft.current_binding = None
+
+
+def _is_header_object(node: Json) -> bool:
+    """Return whether an expression has the form of `_OBJECT` or `_BY_PATH`."""
+    if node.get("class") == "CASE":
+        first_check = get_nodes(node, "case_checks")[0]
+        tests_path = any(get_string(part) == _NO_MEMBER for part in walk(get_node(first_check, "when_expr")))
+        return tests_path and _is_header_object(get_node(node, "else_expr"))
+    call = get_node(node, "child")
+    if node.get("class") != "CAST" or get_function(call) != "concat" or get_string(get_arguments(call)[0]) != "{":
+        return False
+    return any(get_bare_name(part) == "_header" for part in walk(call))
 
 
 def _list_member_reads(draft: Draft) -> list[tuple[Json, Json]]:

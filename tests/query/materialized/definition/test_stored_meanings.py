@@ -211,3 +211,22 @@ def test_the_remedy_repairs_a_view_that_a_release_has_stored(tmp_path, commit, f
         database.sql(f"REFRESH MATERIALIZED VIEW v0 FROM '{first}' TO '{end}'")
         assert select('SELECT r FROM "v0.__current"') == [fault.right] * 3
         wait_until(lambda: not list_errors(), what="the end of the blockage")
+
+
+@pytest.mark.parametrize("name", ["'trace'", "s"])
+async def test_a_new_view_that_reads_a_header_is_not_blocked(tmp_path, name):
+    async with view_node(tmp_path) as one:
+        await one.create_source("j", ATTRIBUTES)
+        await write_second(one, 0)
+        await one.define(make_query(f"count(*) FILTER (_headers->>{name} IS NULL)"))
+        await one.catch_up()
+        assert await one.rows("r") == [(0, 1)]
+
+
+async def test_a_header_does_not_hide_a_key_with_escapes(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.create_source("j", ATTRIBUTES)
+        await write_second(one, 0)
+        await define_as_released(one, make_query("coalesce(last(_headers->>'trace'), last(_key)::VARCHAR)"), "v")
+        with pytest.raises(BlockedError, match="escapes"):
+            await one.catch_up()
