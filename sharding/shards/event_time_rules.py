@@ -72,9 +72,10 @@ def borrow_times(times_ms: Int64Array, is_usable: BoolArray, highest_ms: int, fe
     """Replace each unusable time by the highest one before it. `highest_ms` is that of the earlier batches.
 
     It is negative in an empty partition, whose first records then get a time that cannot move the watermark: the lowest
-    one of their batch, or else the watermark itself, which is `fence_ms`.
+    one of their batch, or else the watermark itself, which is `fence_ms`. A partition that has only the timestamp
+    `NO_TIME_MS` counts as empty, or one that gets only heartbeats would stay in 1970 for good.
     """
-    is_empty = highest_ms < 0
+    is_empty = highest_ms <= NO_TIME_MS
     if is_empty and is_usable.any():
         highest_ms = int(times_ms[is_usable].min())
     elif is_empty:

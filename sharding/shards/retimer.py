@@ -284,9 +284,9 @@ class Retimer:
         received_ms = min(received_ms, self.rule.compute_bounds(self.now_ms()).greatest_ms)
 
         # A tombstone must follow every value that may yet be committed. Any other record must not keep the time of an
-        # aborted transaction alive, unless it shares the fate of a transaction itself.
+        # aborted transaction alive. That includes a record of the next transaction, which may commit.
         borrowed_ms = borrow_times(times_ms, is_usable, received_ms, fence_ms)
-        if not retiming.is_transactional and settled_ms != received_ms:
+        if settled_ms != received_ms:
             borrowed_ms = np.where(has_value, borrow_times(times_ms, is_usable, settled_ms, fence_ms), borrowed_ms)
 
         # A borrowed time must not be the reason to reject a batch.

@@ -127,11 +127,12 @@ def test_a_new_leader_borrows_only_a_committed_time():
     assert leader.admit(BAD) == [T]
 
 
-def test_the_time_of_an_open_transaction_is_borrowed_only_by_a_transaction_or_a_tombstone():
+def test_the_time_of_an_open_transaction_is_borrowed_only_by_a_tombstone():
     leader = Leader()
     leader.admit(T)
     leader.admit(T + 9, producer=Producer(5, 0, 0, is_transactional=True))
-    assert leader.admit(BAD, producer=Producer(5, 0, 1, is_transactional=True)) == [T + 9]
+    # The first batch may have been aborted, and this one may commit.
+    assert leader.admit(BAD, producer=Producer(5, 0, 1, is_transactional=True)) == [T]
     assert leader.admit(BAD, None) == [T, T + 9]
 
 
@@ -142,6 +143,13 @@ def test_an_empty_partition_lends_a_time_that_moves_no_watermark(sent_ms):
     leader = Leader()
     leader.split.admitted_fence_ms = T
     assert leader.admit(BAD, sent_ms=sent_ms) == [T]
+
+
+def test_a_partition_with_only_heartbeats_leaves_1970_once_there_is_a_watermark():
+    leader = Leader()
+    assert leader.admit(BAD) == [0]
+    leader.split.admitted_fence_ms = T
+    assert leader.admit(BAD) == [T]
 
 
 def test_only_the_records_without_a_usable_time_have_the_mark():
