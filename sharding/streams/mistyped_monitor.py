@@ -69,7 +69,7 @@ class MistypedMonitor:
         if found is _NO_FINDINGS and suspicions is _NO_SUSPICIONS:
             return []
         total = await self._run(local, partial(_count_events, plan, span)) if needs_total(found, newest) else 0
-        queried = QueriedRange(local.topic.name, plan.schema, total, is_whole_topic=span == ALL_TIME)
+        queried = QueriedRange(local.topic.name, plan.schema, total, is_whole_topic=span == ALL_TIME, span=span)
         return merge_warnings(queried, found, newest, evolved)
 
     async def add_older(self, sampled: Sequence[TopicWarning], local: LocalTopic) -> list[TopicWarning]:

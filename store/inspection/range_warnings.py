@@ -6,10 +6,12 @@ A query fails on some of them (`verdicts`), so each message names a remedy for t
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from ..decoding.faults import NO_READING_FAULTS, Fault, split_key
 from ..decoding.untimed import UNTIMED
+from ..model.events import ALL_TIME, TimeRange
 from ..model.field_paths import RecordPart
 from ..model.fields import AttributeType
 from ..model.schema import Schema
@@ -46,6 +48,11 @@ _TOO_MANY: Final = (
 )
 _NO_EXAMPLE: Final = Example(0, -1, -1, "no example was read", None, None)
 _TO_SEE_EXAMPLE: Final = "To see an example from the object store, query a shorter time range."
+_EMPTY_RANGE: Final = "The queried range is empty, but records without a usable time may belong to it."
+_STALLED_RANGE: Final = (
+    "The newest records of a partition have no usable time, and are stored before the queried range, to which they may"
+    " belong."
+)
 _TO_OMIT_UNTIMED: Final = (
     f"To leave them out, query with SQL, and add the condition _headers->>'{BORROWED_HEADER}' IS NULL."
 )
@@ -58,6 +65,7 @@ class QueriedRange(NamedTuple):
     schema: Schema | None
     total: int
     is_whole_topic: bool = False
+    span: TimeRange = ALL_TIME
 
 
 def explain_examples(topic: str, schema: Schema, key: str, sample: Sample) -> Example:
@@ -94,11 +102,13 @@ def merge_warnings(
     """Return a query's warnings. Those about the `newest` records and the `evolved` writers need proof in its range."""
     warnings = [*_warn_of_counted(queried, found.counted, newest), *_warn_of_sampled(queried, found.sampled)]
     reported = {(warning.problem, warning.attribute) for warning in warnings}
-    unreported = [warning for warning in newest if (warning.problem, warning.attribute) not in reported]
-    for warning in unreported:
-        if _stops_time(warning) and not queried.total:
-            warnings.append(_extend_to_empty_range(warning))
-        elif _is_advice_for_any_range(warning):
+    for warning in newest:
+        is_reported = (warning.problem, warning.attribute) in reported
+        if _stops_time(warning) and not queried.total and not is_reported:
+            warnings.append(_extend_to_range(warning, _EMPTY_RANGE))
+        elif _stalls_before(warning, queried.span):
+            warnings.append(_extend_to_range(warning, _STALLED_RANGE))
+        elif _is_advice_for_any_range(warning) and not is_reported:
             warnings.append(warning.to_advice())
     warnings.sort(key=lambda warning: warning.attribute is not None)
 
@@ -127,10 +137,17 @@ def _stops_time(warning: TopicWarning) -> bool:
     return is_unusable and warning.count >= UNIT_CHANGE_SHARE_MIN * warning.total
 
 
-def _extend_to_empty_range(warning: TopicWarning) -> TopicWarning:
-    """Let the newest records fail a query of an empty range, such as the last hour, to which they may belong."""
-    message = f"The queried range is empty, but records without a usable time may belong to it. {_TO_OMIT_UNTIMED}"
-    return replace(warning, columns=[UNTIMED], message=f"{message} {warning.message}")
+def _stalls_before(warning: TopicWarning, span: TimeRange) -> bool:
+    """Return whether a partition's newest records are stored before a range, but were sent after its start."""
+    if warning.stalled_ms is UNSET or span.is_empty:
+        return False
+    stored_ms, sent_ms = warning.stalled_ms
+    return stored_ms < span.first_ms <= sent_ms
+
+
+def _extend_to_range(warning: TopicWarning, reason: str) -> TopicWarning:
+    """Let the newest records fail a query of a range, such as the last hour, to which they may belong."""
+    return replace(warning, columns=[UNTIMED], message=f"{reason} {_TO_OMIT_UNTIMED} {warning.message}")
 
 
 def _is_advice_for_any_range(warning: TopicWarning) -> bool:

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+import msgspec
 import numpy as np
 
 from ..decoding.untimed import UNTIMED
@@ -11,6 +12,7 @@ from ..model.field_paths import FieldPath
 from ..model.fields import AttributeType, Field, TimeUnit
 from ..model.time_formats import UNITS_PER_SECOND, TimeFormat, infer_time_format
 from ..records.batches import TimeBounds
+from ..records.digests import BORROWED_HEADER, find_own_time
 from .causes import CauseKind, diagnose
 from .documents import as_number, parse_number, show_value, to_printable
 from .fix_commands import POINT_TIME, choose_time_format, copy_command, topics_command
@@ -19,7 +21,7 @@ from .range_findings import Example, SampledFault
 from .samples import Sample
 from .time_survey import TimeSurvey
 from .topic_warnings import TopicWarning, format_share, make_warning
-from .verdicts import are_strays
+from .verdicts import CHANGED_PRODUCER_RECORDS_MIN, are_strays
 from .warning_codes import WarningCode
 
 UNUSABLE_SHARE_MAX: Final = 0.01
@@ -89,7 +91,7 @@ class TimeInspector:
             code, subject, count = WarningCode.DIFFERENT_EVENT_TIME, fault.detail, fault.found_count
             example = fault.example
             command, advice = advise_time(fault, may_replace=False)
-        return make_warning(
+        warning = make_warning(
             code,
             topic=topic,
             count=count,
@@ -101,6 +103,8 @@ class TimeInspector:
             message=f"{subject} in {format_share(count, total)} of topic {topic}. At offset {example.offset} of"
             f" partition {example.partition}: {example.cause}. {advice}",
         )
+        stalled_ms = self._find_stall() if code is WarningCode.UNUSABLE_EVENT_TIME else None
+        return warning if stalled_ms is None else msgspec.structs.replace(warning, stalled_ms=stalled_ms)
 
     def list_faults(self, topic: str) -> list[SampledFault]:
         """Return the faults that over 1% of the records have. Their commands copy the topic with the right times."""
@@ -142,6 +146,27 @@ class TimeInspector:
             if is_misread.sum() > max(UNUSABLE_SHARE_MAX * self._has_value.sum(), is_unusable.sum()):
                 return f"The event time {self._path.text} seems to have the wrong unit", is_misread
         return f"The event time {self._path.text} is unusable", is_unusable
+
+    def _find_stall(self) -> tuple[int, int] | None:
+        """Return `TopicWarning.stalled_ms` for the partitions that end in more untimed records than strays would be."""
+        records, is_untimed = self._sample.records, self._sample.is_untimed
+        runs: dict[int, list[int]] = {}
+        for row in np.flatnonzero(self._has_value).tolist():
+            run = runs.setdefault(records[row].partition, [])
+            if is_untimed[row]:
+                run.append(row)
+            else:
+                run.clear()
+
+        stalls: list[tuple[int, int]] = []
+        for run in runs.values():
+            if len(run) >= CHANGED_PRODUCER_RECORDS_MIN:
+                last = records[run[-1]].record
+                sent_ms = find_own_time(dict(last.headers).get(BORROWED_HEADER), last.timestamp_ms)
+                stalls.append((last.timestamp_ms, sent_ms))
+        if not stalls:
+            return None
+        return min(stored_ms for stored_ms, _ in stalls), max(sent_ms for _, sent_ms in stalls)
 
     def _find_mistimed(self, topic: str) -> SampledFault | None:
         """Count the records that were stored before the topic had its present path or format."""

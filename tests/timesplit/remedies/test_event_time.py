@@ -61,3 +61,15 @@ def test_a_stray_record_without_a_time_fails_only_a_strict_query_of_times(user):
         user.database.sql("SELECT min(_ts) FROM stray", strict=True)
     user.database.sql("SELECT count(*) FROM stray", strict=True)
     user.database.sql(f"SELECT min(_ts) FROM stray WHERE _ts < epoch_ms({T0 + 599})", strict=True)
+
+
+@pytest.mark.parametrize("schema", [None, {"n": "long"}])
+def test_a_changed_format_fails_the_ranges_in_which_its_records_are_missing(user, schema):
+    topic = "stalled" if schema is None else "stalled_stream"
+    values = [{"at": T0 - HOUR_MS}] * 100 + [{"time": T0}] * 20
+    user.fill(topic, values, partitions=1, schema=schema, configs={"event.time.path": "at"})
+    recent = f"_ts >= epoch_ms({T0 - 60_000})"
+    message = user.provoke("unusable_event_time", f"SELECT count(*) FROM {topic} WHERE {recent}")
+    condition = re.search(r"add the condition (.+? IS NULL)", message)[1]
+    assert list_times(user, topic, f"{recent} AND {condition}") == [(None, 0)]
+    assert list_times(user, topic, f"_ts < epoch_ms({T0 - HOUR_MS})") == [(None, 0)]
