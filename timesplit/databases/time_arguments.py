@@ -152,8 +152,11 @@ def _to_epoch_ms(name: str, value: object) -> int:
         return (value - EPOCH) // MILLISECOND
     if isinstance(value, date):
         return (datetime(value.year, value.month, value.day, tzinfo=UTC) - EPOCH) // MILLISECOND
-    if isinstance(value, np.datetime64) and not np.isnat(cast("np.datetime64[int]", value)):
-        value = cast("np.datetime64[int]", value).astype("datetime64[ms]").astype(np.int64)
+    if isinstance(value, np.datetime64):
+        time = cast("np.datetime64[int]", value)
+        if np.isnat(time):
+            raise InvalidArgumentError(f"{name}: NaT is not a valid time. Expected {EXPECTED}.")
+        value = time.astype("datetime64[ms]").astype(np.int64)
     if (integer := try_to_int(value)) is None:
         raise InvalidArgumentError(f"{name}: {value!r} is not a valid time. Expected {EXPECTED}.")
     return integer
