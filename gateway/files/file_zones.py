@@ -10,7 +10,7 @@ on its own row, so it does not matter how the rows are divided into batches.
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import timezone, tzinfo
+from datetime import UTC, timezone, tzinfo
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -24,6 +24,7 @@ from .local_times import find_offsets, list_changes, parse_zone
 from .options import AFTER, BEFORE, ReadOptions, fold_name
 from .repeated_hours import RowOrder, Run
 from .stated_zones import parse_zone_cell
+from .time_names import is_utc_name
 from .time_sources import TimeSource
 from .type_inference import RowLocator
 from .value_formats import Int64Array
@@ -69,6 +70,7 @@ class FileZone:
         self._read_cells = read_cells
         self._locate = locate
         self._zone = _resolve_zone(options.tz, names)
+        self._utc_sources = _find_utc_sources(sources)
         self.columns = {name for source in sources for name in source.columns}
         if isinstance(self._zone, str):
             self.columns.add(self._zone)
@@ -106,10 +108,11 @@ class FileZone:
         rows, wall_ms = np.asarray(cells.rows, np.int64), np.asarray(pc.fill_null(times_ms, 0))
         if not len(naive_places):
             return
-        if not isinstance(self._zone, str):
-            yield _WallTimes(self._zone, naive_places, rows[naive_places], wall_ms[naive_places])
+        known_zone = UTC if source.name in self._utc_sources else self._zone
+        if not isinstance(known_zone, str):
+            yield _WallTimes(known_zone, naive_places, rows[naive_places], wall_ms[naive_places])
             return
-        (texts,) = ComposedTime([self._zone]).list_texts(cells.columns, count)
+        (texts,) = ComposedTime([known_zone]).list_texts(cells.columns, count)
         encoded = pc.fill_null(texts, "").take(naive_places).dictionary_encode()
         codes = np.asarray(encoded.indices)
         for code, text in enumerate(map(str, encoded.dictionary.to_pylist())):
@@ -209,6 +212,13 @@ def _resolve_zone(requested: str | tzinfo, names: Sequence[str]) -> tzinfo | str
     raise FileError(
         f"tz: {requested[:60]!r} is not a time zone such as Europe/Berlin, an offset such as -05:00, or a column"
     )
+
+
+def _find_utc_sources(sources: Sequence[TimeSource]) -> set[str]:
+    """Return the sources that stay in UTC because their names say so, as `time_utc` does beside `time_local`."""
+    names = {source.name for source in sources if any(map(is_utc_name, source.columns))}
+    # If the file has no other times, the user can only have meant these.
+    return names if len(names) < len(sources) else set()
 
 
 def _list_skipped(source: TimeSource, times: _WallTimes) -> Iterator[BadRow]:

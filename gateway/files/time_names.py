@@ -42,8 +42,9 @@ _QUARTER_WORDS: Final = frozenset(("quarter", "qtr", "q"))
 _MONTH_OR_MINUTE: Final = ("m", "mm")
 _FILLERS: Final = frozenset(("utc", "gmt", "local", "name", "num", "number"))
 _OTHER_CALENDAR_WORDS: Final = frozenset(("week", "julian", "fiscal", "of", "per", *PARTS))
+# Power markets abbreviate "hour ending" as HE.
 _HOUR_WORDS: Final = frozenset((
-    "hour", "hr", "hh", "hourending", "hourbeginning", "hourofday", "stunde", "hora", "heure", "ora", "uur",
+    "hour", "hr", "hh", "he", "hourending", "hourbeginning", "hourofday", "stunde", "hora", "heure", "ora", "uur",
 ))  # fmt: skip
 _CLOCK_WORDS: Final = _HOUR_WORDS | {"time", "hhmm", "hhmmss", "hrmn", "timeofday", "tod", "zeit", "uhrzeit", "tijd"}
 _CLOCK_QUALIFIERS: Final = frozenset((
@@ -88,6 +89,16 @@ def is_usual_time_name(name: str) -> bool:
 def may_name_time(name: str) -> bool:
     """Return whether a name is usual for a time, or for a period such as a month."""
     return is_usual_time_name(name) or fold_name(name) in _PERIOD_NAMES
+
+
+def is_utc_name(name: str) -> bool:
+    """Return whether a name, such as `time_utc` or `post_date_gmt`, says that the column's times are in UTC."""
+    # A digit may be an offset, as in `Time (UTC+1)`.
+    if any(map(str.isdecimal, name)):
+        return False
+    # By a widespread convention for MySQL tables, `gmt_create` and `gmt_modified` have local times.
+    words = split_words(name)
+    return "utc" in words or words[-1:] == ["gmt"]
 
 
 def is_week_or_quarter(name: str) -> bool:

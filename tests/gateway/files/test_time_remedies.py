@@ -29,6 +29,7 @@ def write_formats(name, cells, date_name="date"):
         ("hour", [0, 9], [0, 9]),
         ("HR", [9.0, 18.0], [9, 18]),
         ("Hour Ending", [1, 24], [1, 24]),
+        ("HE", [1, 24], [1, 24]),
         ("Hour (PST)", [100, 2400], [1, 24]),
         ("pickup_hour", ["9 AM", "6 PM"], [9, 18]),
         ("time", ["0900", "1830"], [9, 18.5]),

@@ -232,6 +232,22 @@ def test_a_statement_that_agrees_or_means_something_else_is_no_error(content):
     assert read_times(content) == [T0]
 
 
+@pytest.mark.parametrize("time", ["start_utc", "start_local"])
+def test_a_column_that_is_named_utc_stays_in_utc_beside_local_times(time):
+    times = [one for one, _ in make_events(step_minutes=60)]
+    rows = [f"{to_wall(one, 'UTC')},{to_wall(one)}\n" for one in times]
+    content = "".join(["start_utc,start_local\n", *rows]).encode()
+    options = ReadOptions(time=time, tz="America/Denver")
+    assert read_times(content, options) == [to_ms(one) for one in times]
+    assert read_values(content, options) == [{"start_utc": to_ms(one), "start_local": to_ms(one)} for one in times]
+
+
+@pytest.mark.parametrize("header", ["time_utc,gmt", "gmt_create,paid", "Time (UTC+9),paid"])
+def test_tz_applies_to_a_column_whose_name_does_not_settle_its_zone(header):
+    content = f"{header}\n2026-01-05 18:30,2026-01-05 18:31\n".encode()
+    assert read_times(content, ReadOptions(time=header.partition(",")[0], tz="Asia/Tokyo")) == [T0]
+
+
 def test_rows_of_several_zones_are_decided_separately():
     events = [(time, zone) for zone in ("America/Denver", "America/Chicago") for time, _ in make_events()]
     events.sort()
