@@ -6,6 +6,7 @@ timestamps, dates, RFC 3339 text or epoch milliseconds. Any other choice of `loa
 # The stubs of pyarrow know few of its functions, and not what they take:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
+import re
 import time
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial
@@ -32,7 +33,8 @@ from ..errors import InvalidArgumentError
 # value of the chosen column is checked when its row is converted.
 HEAD_ROWS: Final = 100
 SPREAD_ROWS: Final = 1_000
-_DATE_PREFIX: Final = r"^\s*\d{4}-\d\d-\d\d"
+# Versions such as 1.2.10 and 2024.1.15 do not match.
+_DATE_PREFIX: Final = re.compile(r"^\s*(?:\d{4}[-/]\d\d?[-/]\d|\d\d?[-.]\d\d?[-.]\d{4}|\d\d?/\d\d?/\d\d)")
 
 
 def may_have_time(table: pa.Table) -> bool:
@@ -69,7 +71,7 @@ def _is_candidate(name: str, cells: "pa.ChunkedArray[Any]") -> bool:
         return True
     if kind is not AttributeType.STRING:
         return False
-    pattern = r"\d" if may_name_time(name) else _DATE_PREFIX
+    pattern = r"\d" if may_name_time(name) else _DATE_PREFIX.pattern
     texts = _take_head(cells).cast(pa.large_string())
     return bool(pc.any(pc.match_substring_regex(texts, pattern)).as_py())
 
@@ -156,11 +158,21 @@ def _check_untimed(table: pa.Table, columns: Sequence[FileColumn]) -> None:
         kind = _find_kind(table[column.name].type)
         if kind is AttributeType.TIMESTAMP:
             raise FileError("all times are missing", None, column.name)
-        has_text_times = kind is AttributeType.STRING and (column.has_times or column.date_doubt is not None)
-        if has_text_times and may_name_time(column.name):
+        if kind is AttributeType.STRING and _has_text_times(column):
             raise FileError("the times are text in another format than RFC 3339", None, column.name)
     if parts := find_part_columns(table.schema.names):
         raise FileError(f"the columns {', '.join(parts)} are named like the parts of a time")
+
+
+def _has_text_times(column: FileColumn) -> bool:
+    if column.sample is None:
+        return False
+    is_named = may_name_time(column.name)
+    begins_with_date = _DATE_PREFIX.match(column.sample) is not None
+    if column.has_times or column.date_doubt is not None:
+        return is_named or begins_with_date
+    # The times may need a pattern, but the lines of a log begin with a date too.
+    return is_named and begins_with_date
 
 
 def _explain(error: FileError, usable: Sequence[str]) -> str:

@@ -122,10 +122,13 @@ def test_a_table_that_load_rejects_is_rejected_with_the_choices(database, column
         {"date": ["25/01/2026", "26/01/2026"]},
         {"created_at": ["25/01/2026 09:30", "26/01/2026 09:30"]},
         {"created_at": ["05/01/2026", "06/01/2026"]},
+        {"dteday": ["1/1/11", "1/13/11"], "hr": [0, 1]},
+        {"ActivityHour": ["4/12/2016 1:00:00 AM", "4/12/2016 2:00:00 AM"]},
+        {"tweet_created": ["24-02-2015 11.35", "24-02-2015 11.15"]},
         {"failed": pd.to_datetime([None, None])},
         {"year": [2026] * 2, "month": [1] * 2, "day": [5, 6]},
     ],
-    ids=range(6),
+    ids=range(9),
 )
 def test_times_in_another_form_must_be_converted(database, columns):
     with pytest.raises(InvalidArgumentError, match=f"{next(iter(columns))}.*to_datetime"):
@@ -137,6 +140,16 @@ def test_a_table_without_times_gets_the_current_time(database, form):
     frame = pd.DataFrame({"bytes_sent": [T0, T0], "response_time": [2010, 2011], "updated_by": ["ann", None]})
     began_ms = wall_ms()
     assert min(list_times(insert(database, FORMS[form](frame)))) >= began_ms
+
+
+def test_text_that_only_resembles_times_is_no_error(database):
+    columns = {
+        "version": ["10.1.22", "10.2.23"],
+        "message": ["2026-01-05 09:30 started", "2026-01-05 09:31 stopped"],
+        "sentiment": pa.nulls(2, pa.string()),
+    }
+    began_ms = wall_ms()
+    assert min(list_times(insert(database, pa.table(columns)))) >= began_ms
 
 
 def test_a_datetime_index_is_preferred_unless_it_lacks_the_time_of_day(database):
