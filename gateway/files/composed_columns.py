@@ -12,7 +12,7 @@ from typing import Final, cast
 import pyarrow.compute as pc
 
 from .bad_rows import CellReader, Cells, show_value, suggest_for_columns
-from .composed_times import ComposedTime, check_pattern
+from .composed_times import ComposedTime, check_pattern, standardize_pattern
 from .errors import UNKNOWN_VALUE, BadRow, BadRowsError, FileError
 from .members import RowMembers
 from .nested_fields import has_column
@@ -46,9 +46,10 @@ def choose_pattern_columns(options: ReadOptions, get_examples: Callable[[], Sequ
     rows = cast("Sequence[Mapping[str, object]]", get_examples())
     members = RowMembers(rows)
     cells = {name: members.split_by_type(name) for name in members.count_names()}
-    candidates = [ComposedTime([name], pattern) for name in cells]
+    standard = standardize_pattern(pattern)
+    candidates = [ComposedTime([name], standard) for name in cells]
     if pair := find_date_and_time(list(cells)):
-        candidates.append(ComposedTime(pair, pattern))
+        candidates.append(ComposedTime(pair, standard))
     found = [one for one in candidates if one.parse(one.list_texts(cells, len(rows))).null_count < len(rows)]
     if len(found) > 1:
         found = [one for one in found if fold_name(one.columns[0]) in TIME_NAMES] or found
@@ -77,7 +78,7 @@ def resolve_composed_time(options: ReadOptions, names: Sequence[str]) -> Compose
     requested = [option] if has_column(names, option) else split_time_option(option)
     columns = [cast("str", resolve_column(names, name, "time")) for name in requested]
     if options.time_format is not None:
-        return ComposedTime(columns, options.time_format)
+        return ComposedTime(columns, standardize_pattern(options.time_format))
     return ComposedTime(columns, parts=match_parts(columns) or ())
 
 

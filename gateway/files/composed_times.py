@@ -47,15 +47,17 @@ _SAME_CALENDAR_YEAR: Final = 2037
 _FIRST_VALUES: Final = {"microsecond": 0, "second": 0, "minute": 0, "hour": 0, "day": 1, "month": 1}
 # Common slips, and shorthands that only strftime knows, each with the directives that were meant.
 _CORRECTIONS: Final = (
-    {"F": "%Y-%m-%d", "D": "%m/%d/%y", "T": "%H:%M:%S", "R": "%H:%M", "h": "%b", "e": "%d", "P": "%p"},
+    {"F": "%Y-%m-%d", "D": "%m/%d/%y", "T": "%H:%M:%S", "R": "%H:%M", "h": "%b"},
     {"H": "%I", "k": "%I"},
     {"I": "%H", "l": "%H"},
     {"M": "%m"},
     {"D": "%d"},
     {"Y": "%G", "U": "%V", "W": "%V"},
 )
-_DIRECTIVE: Final = re.compile(r"%[-_0^#]*[EO:]?(.)")
-_DIGIT_COUNTS: Final = {"Y": 4, "y": 2, "m": 2, "d": 2, "j": 3, "H": 2, "M": 2, "S": 2}
+_DIRECTIVE: Final = re.compile(r"%[-_^#]*\d*[EO:]?(.)")
+# These differ from a standard directive only in padding or case, which strptime ignores.
+_STANDARD_LETTERS: Final = {"e": "d", "k": "H", "l": "I", "P": "p"}
+_DIGIT_COUNTS: Final = {"Y": 4, "y": 2, "m": 2, "d": 2, "j": 3, "H": 2, "I": 2, "M": 2, "S": 2}
 _DIGIT_PATTERN: Final = re.compile(f"(?:%[{''.join(_DIGIT_COUNTS)}])+")
 _WEEKDAYS: Final = frozenset("aAuw")
 # As a number, 2020.10 would be 2020.1.
@@ -67,7 +69,10 @@ _DEFAULTS: Final = {"year": "", "month": "1", "day": "1", "hour": "0", "minute":
 
 @dataclass(frozen=True, slots=True)
 class ComposedTime:
-    """Reads `columns` with a `pattern`, for which their cells are joined by spaces, or else as `parts`."""
+    """Reads `columns` with a `pattern`, for which their cells are joined by spaces, or else as `parts`.
+
+    The pattern has only standard directives (`standardize_pattern`).
+    """
 
     columns: Sequence[str]
     pattern: str | None = None
@@ -130,6 +135,11 @@ class ComposedTime:
         return _parse_pattern(texts, self.pattern)
 
 
+def standardize_pattern(pattern: str) -> str:
+    """Replace variants such as %-H and %P, which only some systems can write, by the directives that read the same."""
+    return _DIRECTIVE.sub(lambda found: "%" + _STANDARD_LETTERS.get(found[1], found[1]), pattern)
+
+
 def check_pattern(pattern: str) -> None:
     """Raise FileError unless `strptime` reads a time in this pattern without ignoring or inventing a field."""
     problem = _find_problem(pattern)
@@ -142,6 +152,7 @@ def check_pattern(pattern: str) -> None:
 
 def _find_problem(pattern: str) -> str | None:
     """Write an example in the pattern and read it again. It must be the same time, cut off at some unit."""
+    pattern = standardize_pattern(pattern)
     if "Z" in _DIRECTIVE.findall(pattern):
         return "has %Z, which ignores the zone: use %z for offsets such as +0100"
     try:
@@ -156,7 +167,7 @@ def _find_problem(pattern: str) -> str | None:
         return f"would read {text!r}, which stands for {_AFTERNOON:%Y-%m-%d %H:%M:%S}, as {found:%Y-%m-%d %H:%M:%S}"
     # The hour 21 survives a round trip even if its "pm" is ignored.
     morning = _AFTERNOON.replace(hour=9).strftime(pattern)
-    evening = morning.replace("AM", "PM").replace("am", "pm")
+    evening = morning.replace("AM", "PM")
     if evening != morning and _parse_text(evening, pattern) == _parse_text(morning, pattern):
         return f"would read {evening!r} as a time in the morning"
     return None
@@ -227,23 +238,42 @@ def _parse_fields(parts: Mapping[str, pa.Array | str]) -> pa.Array:
 
 
 def _parse_pattern(texts: Sequence[pa.Array], pattern: str) -> pa.Array:
-    if len(pieces := pattern.split()) == len(texts):
-        texts = [_restore_digits(drop_midnight(cells), piece) for cells, piece in zip(texts, pieces, strict=True)]
+    pieces = pattern.split()
+    if len(pieces) == len(texts):
+        texts = [drop_midnight(cells) for cells in texts]
     joined = pc.binary_join_element_wise(*texts, " ").dictionary_encode()
-    times_us = [_parse_text(text, pattern) for text in joined.dictionary.to_pylist()]
+    distinct = joined.dictionary.to_pylist()
+    widths = [_count_digits(piece) for piece in pieces]
+    if any(widths):
+        distinct = [_restore_digits(text, pieces, widths) for text in distinct]
+    times_us = [None if text is None else _parse_text(text, pattern) for text in distinct]
     return pa.array(times_us, pa.int64()).take(joined.indices)
 
 
-def _restore_digits(cells: pa.Array, pattern: str) -> pa.Array:
-    """Restore the leading zeros that a number has lost. With %H%M, `strptime` would read 130 as 13:00."""
-    if not _DIGIT_PATTERN.fullmatch(pattern):
-        return cells
-    width = sum(_DIGIT_COUNTS[letter] for letter in _DIRECTIVE.findall(pattern))
-    digits = pc.replace_substring_regex(cells, _WHOLE_FLOAT, r"\1")
-    if pattern.startswith("%Y"):
+def _count_digits(piece: str) -> int:
+    """Return the number of digits that a piece of a pattern reads, or 0 if it reads other characters too."""
+    if not _DIGIT_PATTERN.fullmatch(piece):
+        return 0
+    return sum(_DIGIT_COUNTS[letter] for letter in _DIRECTIVE.findall(piece))
+
+
+def _restore_digits(text: str, pieces: Sequence[str], widths: Sequence[int]) -> str | None:
+    """Restore the leading zeros that numbers have lost. With %H%M, `strptime` would read 130 as 13:00.
+
+    Return None if a number lacks other digits.
+    """
+    words = text.split()
+    if len(words) != len(pieces):
+        return text
+    for at, width in enumerate(widths):
+        if not width or (len(words[at]) == width and words[at].isdecimal()):
+            continue
+        digits = re.sub(_WHOLE_FLOAT, r"\1", words[at])
         # A year has no leading zero to lose.
-        return pc.if_else(pc.equal(pc.utf8_length(digits), width), digits, pa.scalar(None, pa.string()))  # pyright: ignore[reportReturnType] - arrays give an array
-    return pc.utf8_lpad(digits, width, "0")
+        if pieces[at].startswith("%Y") and len(digits) != width:
+            return None
+        words[at] = digits.rjust(width, "0")
+    return " ".join(words)
 
 
 def _parse_text(text: str, pattern: str) -> int | None:

@@ -195,5 +195,6 @@ def _make_error(header: Sequence[str], location: str, other_remedy: str | None =
         other_remedy = (
             "since InfluxDB writes a table for each set of tags and type of values, convert the output of"
             " `influx query --raw` to line protocol with `influx write dryrun --file export.csv > export.lp`"
+            ' (see "Files with several tables" in the manual)'
         )
     return FileError(f"{problem}, or, {other_remedy}" if other_remedy else problem, location)

@@ -128,7 +128,34 @@ def test_a_pattern_that_loses_a_field_is_rejected(pattern, corrected):
         ("1/5/2026 9:30 PM", "%-m/%-d/%Y %-I:%M %p"),
         ("Mon Jan  5 21:30:00 2026", "%a %b %e %H:%M:%S %Y"),
         ("2026-01-05 09:30 pm", "%Y-%m-%d %I:%M %P"),
+        ("2026-01-05 22:30:00.000+01:00", "%Y-%m-%d %H:%M:%S.%3f%:z"),
     ],
 )
 def test_every_directive_that_strptime_reads_is_accepted(text, pattern):
     assert read_times(column(text), ReadOptions(time_format=pattern)) == [T0 + 12 * HOUR_MS]
+
+
+@pytest.mark.parametrize(
+    ("text", "pattern"),
+    [
+        ("2026-01-05 130", "%Y-%m-%d %H%M"),
+        ("2026-01-05 130", "%Y-%m-%d %-H%M"),
+        ("2026-01-05 130", "%Y-%m-%d %k%M"),
+        ("2026-01-05 0130", "%Y-%m-%d %-H%M"),
+        ("1052026 1:30", "%-m%d%Y %-H:%M"),
+    ],
+)
+def test_digits_without_a_leading_zero_keep_their_fields(text, pattern):
+    expected = [MIDNIGHT_MS + 3 * HOUR_MS // 2]
+    assert read_times(column(text), ReadOptions(time_format=pattern)) == expected
+    in_two_columns = f"a,b\n{text.replace(' ', ',')}\n".encode()
+    assert read_times(in_two_columns, ReadOptions(time="a,b", time_format=pattern)) == expected
+
+
+def test_an_hour_of_the_afternoon_without_a_leading_zero_keeps_its_minutes():
+    options = ReadOptions(time_format="%Y-%m-%d %-I%M %p")
+    assert read_times(column("2026-01-05 115 PM"), options) == [MIDNIGHT_MS + 53 * HOUR_MS // 4]
+
+
+def test_a_day_that_the_year_lacks_is_rejected_also_without_padding():
+    assert catch(column("2026-366"), ReadOptions(time="time", time_format="%Y-%-j")).location == "line 2"
