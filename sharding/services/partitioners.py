@@ -34,6 +34,7 @@ _TopicKey = tuple[bytes, int]
 class _CachedChoice(NamedTuple):
     choice: PartitionerChoice
     expiry_s: float
+    sample_number: int
 
 
 class Partitioners:
@@ -42,24 +43,24 @@ class Partitioners:
         self._may_use = may_use
         self._cache = ExpiringCache[_CachedChoice](CACHED_TOPICS_MAX, CHOICE_LIFETIME_S)
         self._locks = WeakValueDictionary[_TopicKey, asyncio.Lock]()
+        self._sample_count = 0
 
     def find(self, topic: Topic) -> PartitionerChoice | None:
         if (fixed := self._find_fixed(topic)) is not None:
             return fixed
-        cached = self._cache.get(_make_key(topic))
-        if cached is None or cached.expiry_s <= asyncio.get_running_loop().time():
-            return None
-        return cached.choice
+        return self._find_cached(topic, first_sample_number=0)
 
     async def choose(self, topic: Topic, *, is_fresh: bool = False) -> PartitionerChoice:
-        find = self._find_fixed if is_fresh else self.find
-        if (choice := find(topic)) is not None:
+        # A sample that begins after this call is fresh, whoever takes it.
+        first_sample_number = self._sample_count if is_fresh else 0
+        choice = self._find_fixed(topic) or self._find_cached(topic, first_sample_number)
+        if choice is not None:
             return choice
         lock = self._locks.setdefault(_make_key(topic), asyncio.Lock())
         try:
             async with asyncio.timeout(SAMPLE_TIMEOUT_S), lock:
-                # Concurrent inserts share the sample of the first.
-                return find(topic) or await self._choose_by_sample(topic)
+                # Concurrent callers share a sample, so each waits for at most two.
+                return self._find_cached(topic, first_sample_number) or await self._choose_by_sample(topic)
         except (NotLeaderError, OffsetNotAvailableError, TimeoutError) as error:
             cause = str(error) or "The read timed out."
             raise NotLeaderError(
@@ -79,7 +80,15 @@ class Partitioners:
             return _DEFAULT_CHOICE
         return None
 
+    def _find_cached(self, topic: Topic, first_sample_number: int) -> PartitionerChoice | None:
+        cached = self._cache.get(_make_key(topic))
+        if cached is None or cached.sample_number < first_sample_number:
+            return None
+        return cached.choice if asyncio.get_running_loop().time() < cached.expiry_s else None
+
     async def _choose_by_sample(self, topic: Topic) -> PartitionerChoice:
+        sample_number = self._sample_count
+        self._sample_count += 1
         counts = await self._count_hashes(topic)
         used = list_used_partitioners(counts, topic.partition_count)
         if len(used) == 1:
@@ -87,7 +96,8 @@ class Partitioners:
         else:
             choice = PartitionerChoice(DEFAULT_PARTITIONER, is_ambiguous=len(used) > 1)
         lifetime_s = CHOICE_LIFETIME_S if counts else OPEN_CHOICE_LIFETIME_S
-        self._cache.put(_make_key(topic), _CachedChoice(choice, asyncio.get_running_loop().time() + lifetime_s))
+        expiry_s = asyncio.get_running_loop().time() + lifetime_s
+        self._cache.put(_make_key(topic), _CachedChoice(choice, expiry_s, sample_number))
         return choice
 
     async def _count_hashes(self, topic: Topic) -> Counter[str]:

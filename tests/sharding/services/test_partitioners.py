@@ -77,6 +77,19 @@ async def test_a_node_without_a_replica_follows_the_records_with_one_sample(monk
         assert sorted(sampled) == [0, 1, 2]
 
 
+async def test_producers_that_start_together_share_a_fresh_sample(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with node_cluster(4) as cluster:
+        topic, partitioners = await create_topic(cluster, [[1, 2, 3]] * 3), cluster.node(4).partitioners
+        assert await partitioners.choose(topic) == PartitionerChoice("murmur2")
+        await place(cluster, topic, BY_CRC32)
+        sampled = count_samples(cluster, 4, monkeypatch)
+
+        choices = await asyncio.gather(*(partitioners.choose(topic, is_fresh=True) for _ in range(50)))
+
+        assert set(choices) == {PartitionerChoice("crc32")}
+        assert len(sampled) <= 2 * topic.partition_count
+
+
 async def test_inserts_continue_beside_a_second_hash_and_a_retry_keeps_its_partitions() -> None:
     async with node_cluster(1) as cluster:
         topic, node = await create_topic(cluster, [[1]] * 3), cluster.node(1)
