@@ -70,6 +70,17 @@ def check_stated_zone(time: TimeSource, columns: Sequence[FileColumn], read_cell
             raise error
 
 
+def is_named_like_zone(name: str, time_names: Sequence[str]) -> bool:
+    """Return whether the name of a column alone shows that it has the zone of the times in these columns."""
+    return _ZONE_NAME.fullmatch(_drop_time_words(name, time_names)) is not None
+
+
+def _drop_time_words(name: str, time_names: Sequence[str]) -> str:
+    # start_tz belongs to start_time, but user_tz may have nothing to do with it.
+    own_words = {word for time_name in time_names for word in split_words(time_name)} - {"time"}
+    return "".join(word for word in split_words(name) if word not in own_words)
+
+
 def _find_stated_zones(time: TimeSource, columns: Sequence[FileColumn], read_cells: CellReader) -> Iterator[FileError]:
     for name in time.columns:
         for text in _IN_HEADER.findall(name):
@@ -82,12 +93,10 @@ def _find_stated_zones(time: TimeSource, columns: Sequence[FileColumn], read_cel
             yield _make_error(f"the header {name!r} states {found[0]}", UNKNOWN_VALUE)
         if not {"utc", "gmt"}.isdisjoint(split_words(name)):
             return
-    own_words = {word for name in time.columns for word in split_words(name)} - {"time"}
     for column in columns:
         if column.name in time.columns or column.sample is None:
             continue
-        # start_tz belongs to start_time, but user_tz may have nothing to do with it.
-        name = "".join(word for word in split_words(column.name) if word not in own_words)
+        name = _drop_time_words(column.name, time.columns)
         is_zone = _ZONE_NAME.fullmatch(name) or (name in _VAGUE_NAMES and _UNMISTAKABLE.fullmatch(column.sample))
         if is_zone and (error := _examine_column(column.name, read_cells)):
             yield error

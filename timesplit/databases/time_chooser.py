@@ -92,7 +92,7 @@ class TimeChooser:
         if known is not None:
             return known
         name = choose_time_column(table, index)
-        if name is not None:
+        if name is not None and not _may_state_zone(table, name):
             if len(self._choices) >= CHOICES_MAX:
                 self._choices.clear()
             self._choices[layout] = name
@@ -120,6 +120,15 @@ class TimeChooser:
 
     def _sets_time(self, topic: str) -> bool:
         return self._known_topics.find(topic).sets_time
+
+
+def _may_state_zone(table: "pa.Table", time_name: str) -> bool:
+    """Return whether another table with these columns could state a zone that its times lack."""
+    from gateway.files.stated_zones import is_named_like_zone  # loads Arrow's compute functions
+
+    if getattr(table[time_name].type, "tz", None) is not None:
+        return False
+    return any(is_named_like_zone(name, [time_name]) for name in table.schema.names)
 
 
 def _peek_row(records: Records) -> tuple[Records, object]:

@@ -210,6 +210,13 @@ def test_times_without_the_zone_that_a_column_states_are_rejected(database, form
     assert list_times(insert(database, FORMS[form](zoned)))[0] == T0 - 9 * 3_600_000
 
 
+def test_a_stated_zone_is_rejected_also_after_a_frame_with_the_same_columns_in_utc(database):
+    frame = pd.DataFrame({"at": TIMES, "timezone": "UTC"})
+    assert list_times(insert(database, frame))[0] == T0
+    with pytest.raises(InvalidArgumentError, match="Asia/Tokyo"):
+        insert(database, frame.assign(timezone="Asia/Tokyo"))
+
+
 def test_a_stream_without_rows_needs_no_choice(database):
     table = pa.table({"a": TIMES, "b": LATER})[:0]
     assert insert(database, table) == insert(database, table.to_reader()) == []
