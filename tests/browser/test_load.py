@@ -123,6 +123,12 @@ def test_a_file_without_a_byte_order_mark_is_loaded_in_the_chosen_encoding(loadi
     assert row["Stadt_ü"] == "Köln"
 
 
+@pytest.mark.parametrize(("encoding", "cause"), [("utf-16", "not valid utf-16le"), ("utf-32", "UTF-32")])
+def test_text_that_the_browser_cannot_decode_is_rejected(loading: Page, encoding: str, cause: str) -> None:
+    choose(loading, "damaged.csv", "time,city\n2026-01-05,K\ud800ln\n".encode(encoding, "surrogatepass"))
+    expect(loading.get_by_role("alert").filter(has_text=cause)).to_be_visible()
+
+
 def test_a_malformed_file_is_rejected_with_the_reason(loading: Page) -> None:
     choose(loading, "twice.csv", "a,a\n1,2\n")
     expect(loading.get_by_role("alert").filter(has_text="columns 1, 2 have the same name 'a'")).to_be_visible()

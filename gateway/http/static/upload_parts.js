@@ -21,17 +21,31 @@ export async function openFile(file, codePage = "") {
   }
   const isText = !startsWith(head, 0x50, 0x41, 0x52, 0x31) && !startsWith(head, 0x41, 0x52, 0x52, 0x4f) && !startsWith(head, 0x50, 0x4b) && !startsWith(head, 0xd0, 0xcf) && !startsWith(head, 0x28, 0xb5) && !startsWith(head, 0xff, 0xff);
   if (!isText) return { blob, name, codePage: "" };
-  const found = codePage || detectCodePage(head);
-  if (found !== "utf-8") blob = await toBlob(blob.stream().pipeThrough(new TextDecoderStream(found)).pipeThrough(new TextEncoderStream()));
+  // A mark overrides the choice, as it does on the node. The preview asks for the encoding if the text is not UTF-8.
+  const found = findMarkedCodePage(head) || codePage || "utf-8";
+  if (found !== "utf-8") blob = await convertToUtf8(blob, found);
   else if (startsWith(head, 0xef, 0xbb, 0xbf)) blob = blob.slice(3);
   return { blob, name, codePage: found };
 }
 
-/** Return the encoding that a byte order mark states. The node's preview asks for any other than UTF-8. */
-function detectCodePage(head) {
+/** Return the encoding that a byte order mark states, or "" if there is none. */
+function findMarkedCodePage(head) {
+  if (startsWith(head, 0xff, 0xfe, 0, 0) || startsWith(head, 0, 0, 0xfe, 0xff)) {
+    throw new Error("Browsers cannot decode UTF-32. Save the file as UTF-8, or use the command timesplit load.");
+  }
   if (startsWith(head, 0xff, 0xfe)) return "utf-16le";
   if (startsWith(head, 0xfe, 0xff)) return "utf-16be";
-  return "utf-8";
+  return startsWith(head, 0xef, 0xbb, 0xbf) ? "utf-8" : "";
+}
+
+/** Convert a text to UTF-8. Invalid bytes are an error, because a decoder would otherwise replace them silently. */
+async function convertToUtf8(blob, codePage) {
+  const text = blob.stream().pipeThrough(new TextDecoderStream(codePage, { fatal: true }));
+  try {
+    return await toBlob(text.pipeThrough(new TextEncoderStream()));
+  } catch (cause) {
+    throw new Error(`The text is not valid ${codePage}. Correct the file, or open it again and choose another code page.`, { cause });
+  }
 }
 
 const query = (params) => new URLSearchParams(Object.entries(params).filter(([, value]) => value !== "" && value !== null && value !== undefined));
