@@ -46,6 +46,7 @@ _LOCAL: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6}
 _INTERVAL: Final = re.compile(r"(?P<count>-?\d{1,9})(?:\.(?P<fraction>\d{1,3}))? ?(?P<unit>[a-z]+)", re.ASCII)
 _SHORT_UNITS: Final = {"ms": "millisecond", "s": "second", "m": "minute", "h": "hour", "d": "day", "w": "week"}
 """The units in which Grafana writes `$__interval`."""
+_ABBREVIATED_UNITS: Final = {"sec": "second", "min": "minute", "hr": "hour"}
 _UNITS_DAYS_US: Final = {name: UNITS_US[name] for name in ("to_days", "to_weeks")}
 TEXT_SHAPE: Final = "text_shape"
 """The field of a cast that stands for `to_timestamp`. It has `mask_digits` of the texts for which the two agree."""
@@ -181,6 +182,7 @@ def _parse_interval(text: str, units: Mapping[str, int]) -> int | None:
     if found is None:
         return None
     name = _SHORT_UNITS.get(found["unit"]) or found["unit"].removesuffix("s")
+    name = _ABBREVIATED_UNITS.get(name, name)
     unit = units.get(f"to_{name}s")
     if unit is None:
         return None

@@ -61,7 +61,7 @@ def test_days_across_the_day_that_a_zone_skipped_are_left_to_duckdb():
 
 def test_the_widths_that_grafana_writes_have_the_lengths_of_duckdb():
     texts = [f"{ms / 1_000:.3f}s" for ms in (*range(1, 2_000), 86_400_000, 31_536_000_000)]
-    texts += ["1.5s", "200ms", "30s", "5m", "2h", "1d", "1w", "1.25 seconds"]
+    texts += ["1.5s", "200ms", "30s", "5m", "2h", "1d", "1w", "1.25 seconds", "15 min", "2mins", "1.5 secs", "3 hrs"]
     with duckdb.connect() as database:
         lengths = database.execute(
             "SELECT text, epoch_us(text::INTERVAL) FROM unnest(?) AS t(text)", [texts]
