@@ -145,7 +145,7 @@ async def test_a_compacted_topic_is_counted_and_decoded_only_once(tmp_path, monk
         assert await query(node.node.streams.get("t")) == []
         await send(node, range(10, 80))
         await check(node.node.streams.get("t"), range(80))
-        monkeypatch.setattr(MistypedCounter, "_make_decoder", None)
+        monkeypatch.setattr(MistypedCounter, "_find_faults", Mock(side_effect=AssertionError))
         await check(node.node.streams.get("t"), range(80))
 
 
@@ -162,13 +162,13 @@ async def test_runs_without_counts_are_decoded_once_and_get_counts_when_they_are
                 await send(node, range(first, first + 7), seals=True)
             assert list_counts(node) == [None] * 9
             with monkeypatch.context() as failure:
-                failure.setattr(MistypedCounter, "_make_decoder", Mock(side_effect=OSError("bad sector")))
+                failure.setattr(MistypedCounter, "_find_faults", Mock(side_effect=OSError("bad sector")))
                 assert await query(stream, column="n") == []
                 with pytest.raises(OSError, match="bad sector"):
                     await query(stream)
             for _ in range(2):  # The second query finds its example from the cached counts of whole runs.
                 assert [one.count for one in await query(stream)] == [3]
-            patch.setattr(MistypedCounter, "_make_decoder", None)
+            patch.setattr(MistypedCounter, "_find_faults", None)
             assert [one.count for one in await query(stream)] == [3]
         await check(stream, range(63))
         await node.merge_runs()

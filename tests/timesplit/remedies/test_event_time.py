@@ -55,12 +55,12 @@ def test_many_records_without_a_time_fail_a_query_of_times_until_it_leaves_them_
 
 def test_a_stray_record_without_a_time_fails_only_a_strict_query_of_times(user):
     values = [{"at": T0 + number} for number in range(600)]
-    user.fill("stray", [*values, {"at": "soon"}], partitions=1, configs={"event.time.path": "at"})
-    assert list_times(user, "stray") == [(T0, 601)]
+    user.fill("one_untimed", [*values, {"at": "soon"}], partitions=1, configs={"event.time.path": "at"})
+    assert list_times(user, "one_untimed") == [(T0, 601)]
     with pytest.raises(UnreliableResultError, match="1 of 601"):
-        user.database.sql("SELECT min(_ts) FROM stray", strict=True)
-    user.database.sql("SELECT count(*) FROM stray", strict=True)
-    user.database.sql(f"SELECT min(_ts) FROM stray WHERE _ts < epoch_ms({T0 + 599})", strict=True)
+        user.database.sql("SELECT min(_ts) FROM one_untimed", strict=True)
+    user.database.sql("SELECT count(*) FROM one_untimed", strict=True)
+    user.database.sql(f"SELECT min(_ts) FROM one_untimed WHERE _ts < epoch_ms({T0 + 599})", strict=True)
 
 
 @pytest.mark.parametrize("schema", [None, {"n": "long"}])
