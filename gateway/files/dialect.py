@@ -32,7 +32,7 @@ class CsvDialect(NamedTuple):
 
     `line_count` is the number of lines up to and including the header. `names` has an entry for each field, which is
     empty if the field has no name. Fields after the first `named_count` must be empty, as trailing separators leave
-    them.
+    them. `title_rows` has the rows above the header.
     """
 
     separator: str
@@ -40,6 +40,7 @@ class CsvDialect(NamedTuple):
     named_count: int
     line_count: int
     head: str
+    title_rows: Sequence[Sequence[str]] = ()
 
 
 def detect_dialect(sample: str) -> CsvDialect:
@@ -67,7 +68,8 @@ def detect_dialect(sample: str) -> CsvDialect:
         return CsvDialect(separator_found, names, len(names), line_count, "".join(lines[:line_count]))
     at = find_header_row([row for _, row in rows])
     line_count, header = rows[at]
-    check_title_rows([row for _, row in rows[:at]], header, f"line {line_count}")
+    title_rows = [row for _, row in rows[:at]]
+    check_title_rows(title_rows, header, f"line {line_count}")
     width = max(len(header), _find_common_width([row for _, row in rows[at:]]))
     names = [name.strip() for name in header] + [""] * (width - len(header))
     if any(_VALUE.fullmatch(name) for name in names):
@@ -77,7 +79,7 @@ def detect_dialect(sample: str) -> CsvDialect:
             f"the row that starts with {names[0]!r} has values instead of column names: {advice}",
             f"line {line_count}",
         )
-    return CsvDialect(separator_found, names, len(header), line_count, "".join(lines[:line_count]))
+    return CsvDialect(separator_found, names, len(header), line_count, "".join(lines[:line_count]), title_rows)
 
 
 def _has_row_names(rows: Sequence[tuple[int, Sequence[str]]], lines: Sequence[str]) -> bool:

@@ -329,7 +329,7 @@ class TableFile:
         self._source = _make_event_source(self, self._composed, all_columns)
         if not self._composed:
             self._check_time(timed)
-        self._zone = _prepare_zone(self, self._source, options, self._read_cells)
+        self._zone = _prepare_zone(self, self._source, options, self._read_cells, table.title_rows)
 
     def _check_time(self, options: ReadOptions) -> None:
         for column in self._all_columns:
@@ -1026,14 +1026,18 @@ def _check_time_column(file: FileRecords, columns: Sequence[FileColumn], options
 
 
 def _prepare_zone(
-    file: FileRecords, time: TimeSource | None, options: ReadOptions, read_cells: CellReader
+    file: FileRecords,
+    time: TimeSource | None,
+    options: ReadOptions,
+    read_cells: CellReader,
+    title_rows: Sequence[Sequence[str]] = (),
 ) -> FileZone | None:
     """Return the zone that the options give the file's times. Raise FileError if the file needs one and has none."""
     if not file.row_count:
         return None
     if options.tz is None:
         if time is not None:
-            check_stated_zone(time, file.columns, read_cells)
+            check_stated_zone(time, file.columns, read_cells, title_rows)
         return None
     sources = [] if time is None else [time]
     others = [column for column in file.columns if time is None or column.name != time.name]

@@ -123,6 +123,7 @@ def _mark_rows(rows: RowNumbers, first: int, count: int) -> NDArray[np.bool_]:
 class _FilteredTable:
     def __init__(self, table: TableReader, skipped: RowNumbers) -> None:
         self.names, self.is_typed, self.decimal, self.spare = table.names, table.is_typed, table.decimal, table.spare
+        self.title_rows = table.title_rows
         self._table = table
         self._skipped = skipped
 

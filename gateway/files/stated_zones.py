@@ -1,4 +1,4 @@
-"""Finds the time zone that a file states apart from its times, in a header or in a column such as `utc_offset`."""
+"""Finds the time zone that a file states apart from its times: in a header, above it, or in a column such as `tz`."""
 # The stubs of pyarrow know few of its functions, and not what they take:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 # pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false, reportCallIssue=false
@@ -60,9 +60,11 @@ def parse_zone_cell(text: str) -> tzinfo | None:
     return timezone(timedelta(seconds=offset_s))
 
 
-def check_stated_zone(time: TimeSource, columns: Sequence[FileColumn], read_cells: CellReader) -> None:
+def check_stated_zone(
+    time: TimeSource, columns: Sequence[FileColumn], read_cells: CellReader, title_rows: Sequence[Sequence[str]] = ()
+) -> None:
     """Raise FileError if the event times lack a zone, and the file states one other than UTC elsewhere."""
-    error = next(_find_stated_zones(time, columns, read_cells), None)
+    error = next(_find_stated_zones(time, columns, read_cells, title_rows), None)
     if error is None:
         return
     for cells in read_cells(time.columns):
@@ -81,7 +83,9 @@ def _drop_time_words(name: str, time_names: Sequence[str]) -> str:
     return "".join(word for word in split_words(name) if word not in own_words)
 
 
-def _find_stated_zones(time: TimeSource, columns: Sequence[FileColumn], read_cells: CellReader) -> Iterator[FileError]:
+def _find_stated_zones(
+    time: TimeSource, columns: Sequence[FileColumn], read_cells: CellReader, title_rows: Sequence[Sequence[str]]
+) -> Iterator[FileError]:
     for name in time.columns:
         for text in _IN_HEADER.findall(name):
             if (zone := parse_zone(text)) is None:
@@ -100,6 +104,33 @@ def _find_stated_zones(time: TimeSource, columns: Sequence[FileColumn], read_cel
         is_zone = _ZONE_NAME.fullmatch(name) or (name in _VAGUE_NAMES and _UNMISTAKABLE.fullmatch(column.sample))
         if is_zone and (error := _examine_column(column.name, read_cells)):
             yield error
+    if error := _examine_titles(title_rows):
+        yield error
+
+
+def _examine_titles(rows: Sequence[Sequence[str]]) -> FileError | None:
+    """Examine the first field above the header that has a zone. Open-Meteo has its offset before the zone's name."""
+    for name, texts in _list_zone_fields(rows):
+        zones = {zone: text for text in texts if (zone := parse_zone_cell(text)) is not None}
+        if not zones:
+            continue
+        stated = next((zone for zone in zones if not _is_utc(zone)), None)
+        if stated is None:
+            return None
+        remedy = _format_zone(stated) if len(zones) == 1 else UNKNOWN_VALUE
+        return _make_error(f"{name!r} above the header states {zones[stated]!r}", remedy)
+    return None
+
+
+def _list_zone_fields(rows: Sequence[Sequence[str]]) -> Iterator[tuple[str, list[str]]]:
+    """Yield each label such as `Time zone`, with the texts after its colon, to its right and below it."""
+    for number, cells in enumerate(rows):
+        for at, cell in enumerate(cells):
+            name, _, after_colon = cell.partition(":")
+            if is_named_like_zone(name, []):
+                below = [row[at] for row in rows[number + 1 :] if at < len(row)]
+                texts = [after_colon, *cells[at + 1 : at + 2], *below]
+                yield name.strip("# "), [text.strip() for text in texts]
 
 
 def _examine_column(name: str, read_cells: CellReader) -> FileError | None:

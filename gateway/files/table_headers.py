@@ -197,4 +197,10 @@ def _make_error(header: Sequence[str], location: str, other_remedy: str | None =
             " `influx query --raw` to line protocol with `influx write dryrun --file export.csv > export.lp`"
             ' (see "Files with several tables" in the manual)'
         )
+    elif "utc_offset_seconds" in header:
+        # Open-Meteo writes local times, whose offset would be lost with its first table.
+        other_remedy = (
+            "if the first table only describes the location, as in an export of Open-Meteo, remove it. In either case,"
+            " give the offset in its utc_offset_seconds as tz, such as -05:00 for -18000"
+        )
     return FileError(f"{problem}, or, {other_remedy}" if other_remedy else problem, location)

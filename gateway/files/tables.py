@@ -59,7 +59,8 @@ class TableReader(Protocol):
     """A file with rows and columns.
 
     `is_typed` is whether cells have types other than string. `decimal` is the decimal mark that the separator implies.
-    `spare` lists columns that are stored only if they are the event time or the key.
+    `spare` lists columns that are stored only if they are the event time or the key. `title_rows` has the rows above
+    the header.
     """
 
     @property
@@ -70,6 +71,8 @@ class TableReader(Protocol):
     def decimal(self) -> str | None: ...
     @property
     def spare(self) -> frozenset[str]: ...
+    @property
+    def title_rows(self) -> Sequence[Sequence[str]]: ...
     def batches(self) -> Iterator[pa.RecordBatch]: ...
     def locate_row(self, row: int) -> str:
         """Return the location of a zero-based row for messages, such as "line 7"."""
@@ -114,6 +117,7 @@ class CsvTable:
         self._head_lines = dialect.line_count
         self._named_count = dialect.named_count
         self._header = dialect.names
+        self.title_rows = dialect.title_rows
         self.names = validate_names(dialect.names, f"line {dialect.line_count}")
         self.header_names = self.names[: dialect.named_count]
         self.decimal = "." if dialect.separator == "," else None
@@ -333,7 +337,8 @@ class SheetTable:
         at = find_header_row(rows[:SHEET_SAMPLE_ROWS]) if rows else 0
         if not rows:
             raise FileError("the sheet is empty")
-        check_title_rows(rows[:at], rows[at], f"row {at + 1}")
+        self.title_rows = rows[:at]
+        check_title_rows(self.title_rows, rows[at], f"row {at + 1}")
         numbered = list(enumerate(rows[at + 1 :], at + 2))
         repeated = set(find_repeated_headers(rows[at], numbered, "row"))
         self._row_numbers = [number for number, _ in numbered if number not in repeated]
@@ -376,6 +381,7 @@ class ArrowTable:
 
     is_typed = True
     decimal = None
+    title_rows = ()
 
     def __init__(self, source: Source, options: ReadOptions, *, is_parquet: bool) -> None:
         """Read the schema. Raises: FileError."""
@@ -436,6 +442,7 @@ class PathTable:
     """A typed table with an extra column for each of `paths`, which are the requested names that lead into a column."""
 
     is_typed = True
+    title_rows = ()
 
     def __init__(self, table: TableReader, requested: Sequence[str]) -> None:
         self._table = table

@@ -57,6 +57,7 @@ class _BoundedTable:
 
     def __init__(self, table: TableReader, decoded_bytes_max: int, row_bytes_max: int) -> None:
         self.names, self.is_typed, self.decimal, self.spare = table.names, table.is_typed, table.decimal, table.spare
+        self.title_rows = table.title_rows
         self._table = table
         self._decoded_bytes_max = decoded_bytes_max
         self._row_bytes_max = row_bytes_max

@@ -48,6 +48,12 @@ def write_csv(events, zone="America/Denver"):
     return "".join(["time,device\n", *(f"{to_wall(time, zone)},{device}\n" for time, device in events)]).encode()
 
 
+def write_open_meteo(zone, names="abcdef"):
+    location = f"latitude,longitude,elevation,utc_offset_seconds,timezone,timezone_abbreviation\n-2.1,-79.8,6.0,{zone}"
+    rows = f"2026-01-05T09:30{',1.5' * len(names)}\n" * 3
+    return f"{location}\n\ntime,{','.join(names)}\n{rows}".encode()
+
+
 def night(*clocks):
     return column(*(f"2025-11-02 {clock}" for clock in clocks))
 
@@ -194,8 +200,11 @@ def test_an_unknown_zone_is_an_error(zone):
         (b"time,offset\n2026-01-05 09:30,-05:00\n2026-01-05 09:30Z,\n", [5, 0]),
         (lines(*({"time": "2026-01-05 09:30", "timeZone": zone} for zone in ("Asia/Tokyo", "UTC"))), [-9, 0]),
         (parquet(pa.table({"time": pa.array([T0], pa.timestamp("ms")), "gmt_offset": [-18_000]})), [5]),
+        (write_open_meteo("-18000,America/Guayaquil,GMT-5"), [5] * 3),
+        (b"# Time zone: Europe/Berlin\ntime,n\n2026-01-05 09:30,1\n", [-1]),
+        (workbook({"data": [["Timezone", "UTC+2"], ["time", "a", "b"], ["2026-01-05 09:30", 1, 2]]}), [-2]),
     ],
-    ids=range(9),
+    ids=range(12),
 )
 def test_a_stated_offset_is_an_error_whose_remedy_applies_it(content, hours):
     (_, stated), utc = catch(content).remedies
@@ -230,6 +239,14 @@ def test_the_user_must_name_a_zone_that_the_file_states_unclearly(content):
 )
 def test_a_statement_that_agrees_or_means_something_else_is_no_error(content):
     assert read_times(content) == [T0]
+
+
+def test_the_location_above_an_export_of_open_meteo_never_loses_its_offset():
+    assert read_times(write_open_meteo("0,GMT,GMT")) == [T0] * 3
+    narrow = write_open_meteo("-18000,America/Guayaquil,GMT-5", names="a")
+    assert "utc_offset_seconds as tz" in catch(narrow).cause
+    with pytest.raises(FileError, match="above the header"):
+        read_good_rows(write_open_meteo("3600,Europe/Berlin,GMT+1") + b"bad\n", ReadOptions())
 
 
 @pytest.mark.parametrize("time", ["start_utc", "start_local"])
