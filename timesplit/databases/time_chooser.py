@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 CHOICES_MAX: Final = 1_000
 _TIME_TYPES: Final = (date, np.datetime64)
+# The patterns of dates that are written as one number, by their length. Ten digits are rejected as epoch seconds.
+_DATE_DIGITS: Final = {8: "%Y%m%d", 12: "%Y%m%d%H%M", 14: "%Y%m%d%H%M%S"}
 
 
 class TimedInput(NamedTuple):
@@ -52,7 +54,10 @@ class TimeChooser:
         if not is_table(records):
             return self._choose_for_rows(topic, records, time, key)
         if time is not None and time != NOW:
-            return TimedInput(records, try_to_table(records, time, key), time, key)
+            table = try_to_table(records, time, key)
+            if table is not None and time in table.schema.names:
+                _check_no_date_digits(table, time)
+            return TimedInput(records, table, time, key)
 
         index = None
         if time is None:
@@ -120,6 +125,26 @@ class TimeChooser:
 
     def _sets_time(self, topic: str) -> bool:
         return self._known_topics.find(topic).sets_time
+
+
+def _check_no_date_digits(table: "pa.Table", name: str) -> None:
+    """Raise InvalidArgumentError for a column of numbers such as 20260105, which would be read as milliseconds."""
+    import pyarrow as pa
+
+    from gateway.files.calendar_digits import parse_digits
+
+    cells = table[name]
+    # One number may spell a date by chance.
+    if not pa.types.is_integer(cells.type) or cells.null_count or len(cells) < 2:
+        return
+    first = str(cells[0])
+    pattern = _DATE_DIGITS.get(len(first))
+    if pattern is not None and parse_digits(cells.to_numpy().astype(np.int64), len(first))[1].all():
+        raise InvalidArgumentError(
+            f"The numbers in {name!r}, such as {first}, look like dates, but a number means milliseconds since 1970."
+            f" Convert them to timestamps, for example with pandas.to_datetime(column.astype(str), format={pattern!r}),"
+            " or with pandas.to_datetime(column, unit='ms') if they are milliseconds."
+        )
 
 
 def _may_state_zone(table: "pa.Table", time_name: str) -> bool:

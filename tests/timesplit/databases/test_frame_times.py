@@ -142,6 +142,20 @@ def test_a_table_without_times_gets_the_current_time(database, form):
     assert min(list_times(insert(database, FORMS[form](frame)))) >= began_ms
 
 
+@pytest.mark.parametrize(
+    ("numbers", "pattern", "first_ms"),
+    [([2026_01_05, 2026_01_06], "%Y%m%d", T0 - T0 % 86_400_000), ([2026_01_05_0930] * 2, "%Y%m%d%H%M", T0)],
+)
+def test_numbers_that_spell_dates_are_not_taken_for_milliseconds(database, numbers, pattern, first_ms):
+    frame = pd.DataFrame({"day": numbers})
+    with pytest.raises(InvalidArgumentError, match=f"'day'.*format='{pattern}'"):
+        insert(database, frame, time="day")
+    converted = frame.assign(day=pd.to_datetime(frame["day"].astype(str), format=pattern))
+    assert list_times(insert(database, converted, time="day"))[0] == first_ms
+    milliseconds = [numbers[0], numbers[0] + 60]
+    assert list_times(insert(database, pd.DataFrame({"day": milliseconds}), time="day")) == milliseconds
+
+
 def test_text_that_only_resembles_times_is_no_error(database):
     columns = {
         "version": ["10.1.22", "10.2.23"],
