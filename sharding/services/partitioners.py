@@ -51,7 +51,7 @@ class Partitioners:
         return self._find_cached(topic, first_sample_number=0)
 
     async def choose(self, topic: Topic, *, is_fresh: bool = False) -> PartitionerChoice:
-        # A sample that begins after this call is fresh, whoever takes it.
+        # A sample that begins after this call is fresh, also if another caller takes it.
         first_sample_number = self._sample_count if is_fresh else 0
         choice = self._find_fixed(topic) or self._find_cached(topic, first_sample_number)
         if choice is not None:
