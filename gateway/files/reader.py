@@ -45,6 +45,7 @@ from .local_times import subtract_offsets
 from .members import Members, RowMembers
 from .nested_fields import EXAMPLE_ROWS, check_requested, has_column, parse_nested_path
 from .options import NOW, ORIGINS_MS, ReadOptions, fold_name
+from .partial_times import check_half_of_day, check_no_ranges, check_whole_days
 from .prefetch import prefetch
 from .records import BASE64_OBJECT, FileRecordBatch, make_records, parse_exported_rows, serialize_rows
 from .sizes.checks import check_decoded_size, limit_table
@@ -329,6 +330,7 @@ class TableFile:
         self._source = _make_event_source(self, self._composed, all_columns)
         if not self._composed:
             self._check_time(timed)
+        _check_whole_times(self, self._source, options, self._read_cells)
         self._zone = _prepare_zone(self, self._source, options, self._read_cells, table.title_rows)
 
     def _check_time(self, options: ReadOptions) -> None:
@@ -553,6 +555,7 @@ class JsonFile:
         with blame_rows(observed, options, self._read_cells, self.locate_row) if can_blame else nullcontext():
             self._finalize(members, options)
         if can_blame:
+            _check_whole_times(self, self._source, options, self._read_cells)
             self._zone = _prepare_zone(self, self._source, options, self._read_cells)
         elif self._convert is _envelopes and options.tz is not None:
             self._zone = FileZone(options, [make_envelope_source()], [], self._read_cells, self.locate_row)
@@ -1023,6 +1026,18 @@ def _check_time_column(file: FileRecords, columns: Sequence[FileColumn], options
         # Read all records now, so that an error occurs before the first one is stored.
         for _ in file.records():
             pass
+
+
+def _check_whole_times(
+    file: FileRecords, time: TimeSource | None, options: ReadOptions, read_cells: CellReader
+) -> None:
+    """Raise FileError if the event times misread their rows. A time format states exactly how to read them."""
+    if time is None or not file.row_count or options.time_format is not None:
+        return
+    check_no_ranges(time, file.columns, read_cells)
+    check_half_of_day(time, file.columns, read_cells)
+    if options.time is None:
+        check_whole_days(time, file.columns, read_cells)
 
 
 def _prepare_zone(

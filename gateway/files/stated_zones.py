@@ -86,15 +86,17 @@ def _drop_time_words(name: str, time_names: Sequence[str]) -> str:
 def _find_stated_zones(
     time: TimeSource, columns: Sequence[FileColumn], read_cells: CellReader, title_rows: Sequence[Sequence[str]]
 ) -> Iterator[FileError]:
-    for name in time.columns:
+    # A pattern matches a zone such as EST as plain text, which `strptime` then ignores.
+    labels = [("the time format", time.pattern or ""), *(("the header", name) for name in time.columns)]
+    for label, name in labels:
         for text in _IN_HEADER.findall(name):
             if (zone := parse_zone(text)) is None:
                 continue
             if not _is_utc(zone):
-                yield _make_error(f"the header {name!r} states {text}", _format_zone(zone))
+                yield _make_error(f"{label} {name!r} states {text}", _format_zone(zone))
             return
         if found := _ABBREVIATION.search(name):
-            yield _make_error(f"the header {name!r} states {found[0]}", UNKNOWN_VALUE)
+            yield _make_error(f"{label} {name!r} states {found[0]}", UNKNOWN_VALUE)
         if not {"utc", "gmt"}.isdisjoint(split_words(name)):
             return
     for column in columns:

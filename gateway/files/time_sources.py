@@ -33,6 +33,7 @@ class TimeSource(NamedTuple):
     read_ms: Callable[[CellsByName, int], Times]
     lacks_zone: Callable[[CellsByName, int], pa.Array]
     has_only_dates: bool = False
+    pattern: str | None = None
 
 
 def make_column_source(column: FileColumn) -> TimeSource:
@@ -57,7 +58,7 @@ def make_composed_source(composed: ComposedTime) -> TimeSource:
     def mark(_: CellsByName, count: int) -> pa.Array:
         return pa.repeat(not composed.has_zone, count)
 
-    return TimeSource(composed.name, composed.columns, read_ms, mark, composed.has_only_dates)
+    return TimeSource(composed.name, composed.columns, read_ms, mark, composed.has_only_dates, composed.pattern)
 
 
 def make_envelope_source() -> TimeSource:
