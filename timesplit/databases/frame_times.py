@@ -20,6 +20,7 @@ from gateway.files.arrow_cells import normalize_cells, translate_arrow_errors
 from gateway.files.bad_rows import Cells
 from gateway.files.errors import FileError
 from gateway.files.options import NOW, ReadOptions, fold_name
+from gateway.files.partial_times import check_half_of_day, check_no_ranges, check_whole_days
 from gateway.files.stated_zones import check_stated_zone
 from gateway.files.time_names import TIME_NAMES, find_part_columns, may_name_time
 from gateway.files.time_sources import make_column_source
@@ -28,6 +29,7 @@ from gateway.files.type_inference import ColumnHints, FileColumn, TypedColumn, t
 from store.model.fields import AttributeType
 
 from ..errors import InvalidArgumentError
+from .tables import PERIOD_FREQUENCY
 
 # The rule gets the first values of most columns, and more from all over a column that could be the event time. Each
 # value of the chosen column is checked when its row is converted.
@@ -40,7 +42,8 @@ _DATE_PREFIX: Final = re.compile(r"^\s*(?:\d{4}[-/]\d\d?[-/]\d|\d\d?[-.]\d\d?[-.
 def may_have_time(table: pa.Table) -> bool:
     """Return whether `choose_time_column` could find a column or fail. This takes far less time."""
     names = table.schema.names
-    return any(_is_candidate(name, table[name]) for name in names) or bool(find_part_columns(names))
+    has_candidate = any(_is_candidate(name, table[name]) for name in names)
+    return has_candidate or bool(find_part_columns(names) or _list_periods(table))
 
 
 def choose_time_column(table: pa.Table, index: str | None) -> str | None:
@@ -56,9 +59,11 @@ def choose_time_column(table: pa.Table, index: str | None) -> str | None:
             columns = [one for one in columns if one.name == index or one.kind is not AttributeType.TIMESTAMP]
         name = detect_time_column(columns, ReadOptions(), partial(_have_same_times, table))
         if name is None:
+            usable += _list_periods(table)
             _check_untimed(table, columns)
             return None
         _check_usable(name, usable)
+        _check_whole_times(table, name, columns)
     except FileError as error:
         raise InvalidArgumentError(_explain(error, usable)) from error
     _check_zone(table, name, columns)
@@ -74,6 +79,10 @@ def _is_candidate(name: str, cells: "pa.ChunkedArray[Any]") -> bool:
     pattern = r"\d" if may_name_time(name) else _DATE_PREFIX.pattern
     texts = _take_head(cells).cast(pa.large_string())
     return bool(pc.any(pc.match_substring_regex(texts, pattern)).as_py())
+
+
+def _list_periods(table: pa.Table) -> list[str]:
+    return [name for name in table.schema.names if PERIOD_FREQUENCY in (table.field(name).metadata or {})]
 
 
 def _find_kind(kind: pa.DataType) -> AttributeType | None:
@@ -121,6 +130,12 @@ def _check_usable(name: str, usable: Sequence[str]) -> None:
         raise FileError("the times are not timestamps, RFC 3339 text or epoch milliseconds", None, name)
 
 
+def _check_whole_times(table: pa.Table, name: str, columns: Sequence[FileColumn]) -> None:
+    source = make_column_source(next(column for column in columns if column.name == name))
+    for check in (check_no_ranges, check_half_of_day, check_whole_days):
+        check(source, columns, partial(_read_cells, table))
+
+
 def _check_zone(table: pa.Table, name: str, columns: Sequence[FileColumn]) -> None:
     """Raise InvalidArgumentError if the times have no zone, and the table states one other than UTC elsewhere."""
     chosen = next(column for column in columns if column.name == name)
@@ -134,7 +149,7 @@ def _check_zone(table: pa.Table, name: str, columns: Sequence[FileColumn]) -> No
 
 
 def _read_cells(table: pa.Table, names: Collection[str]) -> Iterator[Cells]:
-    for batch in table.select([*names]).to_batches():
+    for batch in table.select([*names]).to_batches(SPREAD_ROWS):
         yield Cells(range(batch.num_rows), {name: [normalize_cells(batch.column(name))] for name in names})
 
 
@@ -154,6 +169,9 @@ def _check_untimed(table: pa.Table, columns: Sequence[FileColumn]) -> None:
 
     `load` needs no such check, because it never gives a file the current time unless it is told to.
     """
+    if periods := _list_periods(table):
+        cause = "its only times are periods, whose starts can be the event time"
+        raise FileError(cause, remedies=[("time", name) for name in periods])
     for column in columns:
         kind = _find_kind(table[column.name].type)
         if kind is AttributeType.TIMESTAMP:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 BATCH_ROWS = 10_000
 # The key in a field's metadata for the frequency of periods that were converted to text.
-_PERIOD_FREQUENCY = b"timesplit.period_frequency"
+PERIOD_FREQUENCY = b"timesplit.period_frequency"
 
 Row = dict[str, Any]  # a cell may hold any value
 
@@ -223,7 +223,7 @@ def convert_pandas_columns(table: "pa.Table", required: Sequence[str], *, keeps_
     for at, field in enumerate(schema):
         if (frequency := find_frequency(field)) is not None:
             texts = [periods_as_text(field, chunk) for chunk in table.column(at).chunks]
-            text_field = pa.field(field.name, pa.string(), metadata={_PERIOD_FREQUENCY: frequency.encode()})
+            text_field = pa.field(field.name, pa.string(), metadata={PERIOD_FREQUENCY: frequency.encode()})
             table = table.set_column(at, text_field, pa.chunked_array(texts, pa.string()))
     for name, new_name in find_unnamed_indexes(schema.names, required).items():
         is_data = keeps_unnamed and not is_row_number(table.field(name))
@@ -269,7 +269,7 @@ def to_python_values(column: "pa.Array[Any]") -> list[Any]:
 def _read_event_times(batch: "pa.RecordBatch", name: str) -> Iterable[object]:
     column = select_column(batch, name)
     metadata = batch.field(name).metadata if name in batch.schema.names else None
-    frequency = (metadata or {}).get(_PERIOD_FREQUENCY)
+    frequency = (metadata or {}).get(PERIOD_FREQUENCY)
     pandas = sys.modules.get("pandas")
     if frequency is None or pandas is None:
         return _read_timestamps(column)

@@ -56,6 +56,7 @@ class TimeChooser:
         if time is not None and time != NOW:
             table = try_to_table(records, time, key)
             if table is not None and time in table.schema.names:
+                _check_no_durations(table, time)
                 _check_no_date_digits(table, time)
             return TimedInput(records, table, time, key)
 
@@ -127,17 +128,34 @@ class TimeChooser:
         return self._known_topics.find(topic).sets_time
 
 
+def _check_no_durations(table: "pa.Table", name: str) -> None:
+    """Raise InvalidArgumentError for a column of durations, which would be counted from the time of the insert."""
+    import pyarrow as pa
+
+    if pa.types.is_duration(table[name].type):
+        raise InvalidArgumentError(
+            f"The column {name!r} has durations, which are not times. Add the time from which they count, as in"
+            " pandas.Timestamp('2026-01-05', tz='UTC') + column."
+        )
+
+
 def _check_no_date_digits(table: "pa.Table", name: str) -> None:
     """Raise InvalidArgumentError for a column of numbers such as 20260105, which would be read as milliseconds."""
     import pyarrow as pa
 
     from gateway.files.calendar_digits import parse_digits
+    from gateway.files.time_names import find_part
 
     cells = table[name]
     # One number may spell a date by chance.
     if not pa.types.is_integer(cells.type) or cells.null_count or len(cells) < 2:
         return
     first = str(cells[0])
+    if len(first) == len("YYYY") and find_part(name) == "year":
+        raise InvalidArgumentError(
+            f"The numbers in {name!r}, such as {first}, look like years, but a number means milliseconds since 1970."
+            " Convert them to timestamps, for example with pandas.to_datetime(column.astype(str), format='%Y')."
+        )
     pattern = _DATE_DIGITS.get(len(first))
     if pattern is not None and parse_digits(cells.to_numpy().astype(np.int64), len(first))[1].all():
         raise InvalidArgumentError(

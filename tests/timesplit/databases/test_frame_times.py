@@ -252,3 +252,25 @@ def test_whole_columns_of_text_dates_and_numbers_give_the_times_of_single_rows()
         (part,) = convert_columns(table, "at", None, len(table))
         expected = [record.timestamp_ms for record in RecordConverter("at", None, 0).read(table)]
         assert [record.timestamp_ms for record in part] == expected
+
+
+@pytest.mark.parametrize("frequency", ["M", "Q", "Y"])
+def test_long_periods_do_not_get_the_current_time(database, frequency):
+    periods = pd.period_range("2020-01", periods=2, freq=frequency)
+    starts_ms = periods.start_time.as_unit("ms").asi8.tolist()
+    frames = {"index": pd.DataFrame({"v": [1, 2]}, index=periods), "span": pd.DataFrame({"span": periods})}
+    for name, frame in frames.items():
+        with pytest.raises(InvalidArgumentError, match=f"time='{name}'"):
+            insert(database, frame)
+        assert list_times(insert(database, frame, time=name)) == starts_ms
+
+
+def test_dates_beside_numbered_periods_are_rejected(database):
+    with pytest.raises(InvalidArgumentError, match=r"period.*time='date'"):
+        insert(database, pd.DataFrame({"date": DAYS[0], "period": range(1, 49)}))
+
+
+@pytest.mark.parametrize(("name", "cells"), [("elapsed", pd.to_timedelta([0, 1], unit="s")), ("year", [1990, 1991])])
+def test_durations_and_years_are_not_taken_for_times(database, name, cells):
+    with pytest.raises(InvalidArgumentError, match=name):
+        insert(database, pd.DataFrame({name: cells}), time=name)
