@@ -114,6 +114,7 @@ _CLOCK = (
 MONTHS: Final = pa.array(["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"])
 _YEAR = r"(?P<y>\d{4}|\d{2})"
 _WEEKDAY = r"(?:(?:[Mm]on|[Tt]ue|[Ww]ed|[Tt]hu|[Ff]ri|[Ss]at|[Ss]un)[a-z]*,? +)?"
+_PROBED_TEXTS: Final = 16
 _PATTERNS = {
     "iso": rf"^(?P<y>\d{{4}})[-/.](?P<m>\d{{1,2}})[-/.](?P<d>\d{{1,2}}){_CLOCK}$",
     "compact": (
@@ -156,8 +157,11 @@ def _make_time_parser(
 def _parse_iso(texts: pa.Array) -> pa.Array:
     """Parse ISO 8601 times, trying Arrow's own parser first because it is many times faster."""
     for zone in ("UTC", None):
+        kind = pa.timestamp("us", zone)
         try:
-            return texts.cast(pa.timestamp("us", zone)).cast(pa.int64())
+            # A cast that fails builds a message for every text, so a few texts go first.
+            texts[:_PROBED_TEXTS].cast(kind)
+            return texts.cast(kind).cast(pa.int64())
         except pa.ArrowInvalid:
             pass
     return _make_time_parser("iso")(texts)
