@@ -139,7 +139,7 @@ def test_a_range_is_typed_and_mistakes_are_explained(page: Page) -> None:
     page.keyboard.press("t")
     page.fill("#ranges [name=from]", "1767605400")
     page.click("#ranges button.main")
-    assert "it is 1767605400000" in page.locator("#ranges [role=alert]").inner_text()
+    expect(page.locator("#ranges [role=alert]")).to_contain_text("it is 1767605400000")
     page.fill("#ranges [name=from]", "2026-01-05 10:00")
     page.fill("#ranges [name=to]", "2026-01-05 10:30")
     page.click("#ranges button.main")

@@ -235,7 +235,8 @@ async def test_a_load_that_times_out_accepts_the_writes_and_reports_a_shorter_wi
         assert "deduplicate.ms" in caplog.text
         clock.advance(5_000)
         assert get_real_window_ms(node) == 5_000
-        assert await write(node, 2, 3) == [2, 3]
+        # The step that the gate has held up may have added the older copy by now.
+        assert await write(node, 2, 3) in ([2, 3], [1, 3])
         assert node.node.deduplication.size_bytes == node.instance.partition("t").chain.recent_records.size_bytes
 
 
