@@ -250,7 +250,8 @@ def _has_same_devices(run: Run, labels: Mapping[int, tuple[object, ...]]) -> boo
     groups = [[labels[row] for row in group.tolist()] for group in run.groups]
     for at in range(len(groups[0][0])):
         devices = [{cells[at] for cells in group} for group in groups]
-        if len(devices[0]) == len(groups[0]) and all(one == devices[0] for one in devices):
+        is_distinct = len(devices[0]) == len(groups[0])
+        if is_distinct and all(group_devices == devices[0] for group_devices in devices):
             return True
     return False
 

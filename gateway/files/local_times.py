@@ -108,7 +108,9 @@ def list_changes(zone: tzinfo, wall_ms: Int64Array) -> tuple[Int64Array, Int64Ar
     bounds = np.array([wall_ms.min() - DAY_MS, wall_ms.max() + DAY_MS], "datetime64[ms]")
     years = bounds.astype("datetime64[Y]").astype(np.int64) + 1970
     first, last = np.clip(years, _FIRST_YEAR, _LAST_YEAR).tolist()
-    transitions = [one for year in range(first, last + 1) for one in find_transitions(zone, year)]
+    transitions: list[tuple[int, int]] = []
+    for year in range(first, last + 1):
+        transitions += find_transitions(zone, year)
     instants_ms, after_ms = np.array(transitions, np.int64).T
     before_ms = np.concatenate([after_ms[:1], after_ms[:-1]])
     is_listed = before_ms != after_ms

@@ -38,7 +38,9 @@ def convert_columns(
     import pyarrow as pa
 
     names = table.schema.names
-    if not {*names}.difference(omitted) or (time is None and key is None and {*names} >= EVENT_COLUMNS):
+    has_no_fields = not set(names).difference(omitted)
+    has_whole_records = time is None and key is None and set(names) >= EVENT_COLUMNS
+    if has_no_fields or has_whole_records:
         yield from (None for _ in range(0, len(table), rows))
         return
     for first in range(0, len(table), rows):
